@@ -54,7 +54,11 @@ impl Handler {
                 .as_ref()
                 .is_some_and(|current| current.carry.is_some());
             let current = match current {
-                None => self.with_remaining_balance(id, now).await?,
+                None => {
+                    // A deleted subscription's remaining balance still pays.
+                    let former = self.service.ledgers().with_ledger(id, None, now).await?;
+                    (former.ledger.balance().depleted_at() > now).then_some(former)
+                }
                 current => current,
             };
 
@@ -214,21 +218,6 @@ impl Handler {
             message = format!("{message}. {instructions}");
         }
         ApiError::new(StatusCode::PAYMENT_REQUIRED, message)
-    }
-
-    /// A ledger outlives its subscription. If the ledger for `id` still has money at `now`, returns
-    /// a new subscription that uses this ledger. Otherwise returns `None`.
-    async fn with_remaining_balance(
-        &self,
-        id: SubscriptionId,
-        now: u64,
-    ) -> Result<Option<Subscription>, ApiError> {
-        let ledger = self.service.store.ledger_state(&id).await?;
-        let subscription = Subscription {
-            ledger,
-            ..Subscription::new(id, now)
-        };
-        Ok((ledger.balance().depleted_at() > now).then_some(subscription))
     }
 
     /// Checks an attach request on a private host, which is a host with an allowlist. Returns the

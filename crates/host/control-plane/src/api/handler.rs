@@ -77,7 +77,6 @@ impl Handler {
         let offer = service.offer();
         let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let advertise = |pricing: Pricing| format!("${} per GB per month", pricing.per_gb);
-        let provider = service.provider();
         let description = Description {
             did: self.key.did(),
             name: settings.name.clone(),
@@ -88,8 +87,8 @@ impl Handler {
             fund: offer.pricing.map(|pricing| FundOffer {
                 pricing,
                 methods: service.payment_methods(),
-                is_recurring: provider.is_some(),
-                manage_url: provider.and_then(|provider| provider.manage_url().map(str::to_owned)),
+                is_recurring: service.provider().is_some(),
+                manage_url: service.manage_url().map(str::to_owned),
             }),
             limits: offer.free_tier,
         };

@@ -113,9 +113,6 @@ impl RecordBackups<'_> {
         .await
     }
 
-    /// Completes a record's pending backup or deletion, if it has one.
-    ///
-    /// # Errors
     /// Like [`RecordBackups::back_up`], and fails with 503.
     pub(crate) async fn back_up_for_request(&self, id: &SubscriptionId) -> Result<(), ApiError> {
         self.back_up(id).await.map_err(|error| {
@@ -127,6 +124,9 @@ impl RecordBackups<'_> {
         })
     }
 
+    /// Completes a record's pending backup or deletion, if it has one.
+    ///
+    /// # Errors
     /// See [`Records::back_up`].
     pub async fn back_up_record(&self, key: &RecordKey) -> Result<(), Error> {
         let policy = self.policy.get();

@@ -240,12 +240,8 @@ impl Cashier {
         }
 
         let now = self.service.time().subscription_time().await?;
-        let payer = Subscription {
-            ledger: store.ledger_state(&id).await?,
-            ..current
-                .clone()
-                .unwrap_or_else(|| Subscription::new(id, now))
-        };
+        let exists = current.is_some();
+        let payer = self.service.ledgers().with_ledger(id, current, now).await?;
         if self.is_closed_to(&payer).await? {
             return Err(self.closed(&id).into());
         }
@@ -272,7 +268,7 @@ impl Cashier {
         Ok(AcceptedPayment {
             request,
             payer,
-            exists: current.is_some(),
+            exists,
             quote,
             now,
         })
@@ -335,12 +331,8 @@ impl Cashier {
         let Some(chain) = self.service.chain() else {
             return Err(StartError::Host(self.not_offered(&id)));
         };
-        if self
-            .service
-            .store
-            .is_receiver_refuted(&chain.receiver())
-            .await?
-        {
+        let store = &self.service.store;
+        if store.is_receiver_refuted(&chain.receiver()).await? {
             let message = "this host's wallet settings are wrong, so a transfer could be lost: contact its operator";
             return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message).into());
         }
@@ -387,17 +379,9 @@ impl Cashier {
             .filter(|notice| notice.cause.is_undone_by_payment())
             .collect();
         // Another subscription may retain the payer's offline spaces.
-        for offline in self
-            .service
-            .offline()
-            .offline_spaces_of(Some(payer), *now)
-            .await?
-        {
-            let retained = self
-                .service
-                .notices()
-                .offline_notice(&offline.space)
-                .await?;
+        let service = &self.service;
+        for offline in service.offline().offline_spaces_of(payer, *now).await? {
+            let retained = service.notices().offline_notice(&offline.space).await?;
             notices.extend(retained.map(|(_, notice)| notice));
         }
         let earliest = notices.iter().map(|notice| notice.due_at()).min();
@@ -526,6 +510,7 @@ impl Cashier {
     pub(crate) async fn apply_transfer(&self, transfer: &Transfer) -> Result<bool, ApiError> {
         let service = &self.service;
         let id = &transfer.subscription;
+        let ledgers = service.ledgers();
         let record = async {
             let mut renewal = transfer.renewal.as_ref();
             if let Some(RenewalChange::Set(running)) = renewal
@@ -534,16 +519,14 @@ impl Cashier {
                 renewal = None;
             }
             if let Some((state, debit)) = &transfer.debit {
-                service
-                    .ledgers()
+                ledgers
                     .update_lifecycle(id, |lifecycle| lifecycle.record_debit(*state, debit))
                     .await?;
             }
 
             let mut is_new = transfer.postings.is_empty();
             if !is_new {
-                let entries = service
-                    .ledgers()
+                let entries = ledgers
                     .post(id, &transfer.postings, transfer.purpose)
                     .await?;
                 is_new = entries
@@ -553,8 +536,7 @@ impl Cashier {
 
             if is_new {
                 if let Some(change) = renewal {
-                    service
-                        .ledgers()
+                    ledgers
                         .update_lifecycle(id, |lifecycle| change.apply(&mut lifecycle.renewals))
                         .await?;
                 }

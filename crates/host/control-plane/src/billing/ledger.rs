@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use minca_hosting::actions::Action;
 use minca_hosting::billing::{Entry, Event, Money, Posting, State, Terms};
 use minca_hosting::lifecycle::Lifecycle;
 use minca_hosting::policy::SharedPolicy;
 use minca_hosting::quota::Limits;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
 use store::{
     Control, RecordKey, Store, StoreError, SubscriptionChange, Topic, Usage, WriteOutcome,
     quota_usage,
@@ -15,8 +17,6 @@ use store::{
 use super::{BillingClock, MAX_ATTEMPTS};
 use crate::metrics::BillingMetrics;
 use crate::providers::payments::PaymentPurpose;
-use minca_hosting::actions::Action;
-use minca_record::content_id::ContentId;
 
 /// How many seconds to wait before recomputing a subscription's monthly rate, if a decrease of that
 /// rate was postponed because a restore is in progress.
@@ -101,6 +101,19 @@ impl Ledgers<'_> {
         }
         self.control.publish(Topic::Subscriptions).await;
         Ok(entries)
+    }
+
+    /// Returns `stored`, or else an empty subscription `id`, with the current ledger. A ledger
+    /// outlives its subscription, so the empty one may have a balance.
+    pub(crate) async fn with_ledger(
+        &self,
+        id: SubscriptionId,
+        stored: Option<Subscription>,
+        now: u64,
+    ) -> Result<Subscription, StoreError> {
+        let mut subscription = stored.unwrap_or_else(|| Subscription::new(id, now));
+        subscription.ledger = self.store.ledger_state(&id).await?;
+        Ok(subscription)
     }
 
     /// Returns the subscription to create for `id`. It knows that its data was deleted if it follows

@@ -365,6 +365,11 @@ impl SubscriptionService {
         self.provider().is_some_and(PaymentProvider::includes_tax)
     }
 
+    /// The provider's page on which payers cancel a monthly payment.
+    pub fn manage_url(&self) -> Option<&str> {
+        self.provider()?.manage_url()
+    }
+
     /// The ways to pay, with the preferred one first.
     pub fn payment_methods(&self) -> Vec<PaymentMethod> {
         let checkout = self.provider().map(|_| PaymentMethod::Checkout);

@@ -53,19 +53,19 @@ impl OfflineCharges<'_> {
     /// in seconds since 1970.
     pub(crate) async fn offline_spaces_of(
         &self,
-        subscription: Option<&Subscription>,
+        subscription: &Subscription,
         now: u64,
     ) -> Result<Vec<OfflineSpace>, StoreError> {
-        let root = subscription.and_then(|subscription| match subscription.id {
+        let root = match subscription.id {
             SubscriptionId::Space(space) => Some(space),
             SubscriptionId::Account(_) => subscription.referrer_id(),
-        });
+        };
         let Some(root) = root.filter(|_| self.has_price()) else {
             return Ok(Vec::new());
         };
 
         let mut spaces = self.store.offline_spaces(&root, now).await?;
-        if let Some(carry) = subscription.and_then(|subscription| subscription.carry.as_ref())
+        if let Some(carry) = &subscription.carry
             && spaces.iter().any(|offline| offline.is_new)
         {
             // The store marks a space as new to the account by looking only at the carry spaces
@@ -93,7 +93,7 @@ impl OfflineCharges<'_> {
         attaching: Option<&ContentId>,
         now: u64,
     ) -> Result<Vec<OfflineSpace>, StoreError> {
-        let mut spaces = self.offline_spaces_of(Some(subscription), now).await?;
+        let mut spaces = self.offline_spaces_of(subscription, now).await?;
         if let Some(space) = attaching.filter(|_| self.has_price()) {
             spaces.extend(self.store.offline_spaces(space, now).await?);
         }
@@ -179,9 +179,7 @@ impl OfflineCharges<'_> {
             return Ok(Settlement::Settled);
         }
 
-        let mut spaces = self
-            .offline_spaces_of(Some(subscription), limits.now)
-            .await?;
+        let mut spaces = self.offline_spaces_of(subscription, limits.now).await?;
         spaces.retain(|offline| unpaid.contains(&offline.space));
         let mut ledger = Vec::new();
         if spaces.iter().any(|offline| offline.is_new) {
@@ -300,7 +298,7 @@ impl OfflineCharges<'_> {
         now: u64,
     ) -> Result<(Vec<OfflineSpace>, Measurement), StoreError> {
         let mut measured = Measurement::default();
-        let mut spaces = self.offline_spaces_of(Some(subscription), now).await?;
+        let mut spaces = self.offline_spaces_of(subscription, now).await?;
         if !spaces.is_empty() || attaching.is_some() {
             measured = self.ledgers.measure(subscription, now).await?;
             let usage = &measured.usage;

@@ -189,7 +189,7 @@ impl Payments<'_> {
 
         let mut spaces = BTreeSet::new();
         let mut holders = BTreeMap::new();
-        for offline in self.offline.offline_spaces_of(Some(&payer), now).await? {
+        for offline in self.offline.offline_spaces_of(&payer, now).await? {
             spaces.insert(offline.space);
             let retaining = self
                 .store

@@ -19,7 +19,7 @@ use store::RateLimit;
 use tokio::time::Instant;
 
 use super::SubscriptionService;
-use crate::http::ApiError;
+use crate::http::{ApiError, reject_if_throttled};
 use crate::settings::Settings;
 use crate::wording::FormatNumber;
 
@@ -100,44 +100,35 @@ impl RateLimits {
     }
 
     pub(crate) fn charge_request(&self, client: AddressKey) -> Result<(), ApiError> {
-        let result = self.requests.lock().try_acquire(client, Instant::now());
-        result.map_err(ApiError::too_many_requests)
+        charge(&self.requests, client)
     }
 
     pub(crate) fn charge_unknown_detach(&self) -> Result<(), ApiError> {
-        let result = self.unknown_detaches.lock().try_acquire((), Instant::now());
-        result.map_err(ApiError::too_many_requests)
+        charge(&self.unknown_detaches, ())
     }
 
     /// Counts a request for a checkout page against the limit of the client's address.
     pub(crate) fn charge_checkout(&self, client: AddressKey) -> Result<(), ApiError> {
-        let now = Instant::now();
-        let result = self.checkouts.lock().try_acquire(client.site(), now);
-        result.map_err(ApiError::too_many_requests)
+        charge(&self.checkouts, client.site())
     }
 
     /// Counts a request for a checkout page against the limit that all addresses share for
     /// `budget`. Subscriptions with an attached carry space have their own shared limit, so that
     /// strangers cannot use it up.
     pub(crate) fn charge_checkout_budget(&self, budget: CheckoutBudget) -> Result<(), ApiError> {
-        let now = Instant::now();
-        let result = self.total_checkouts.lock().try_acquire(budget, now);
-        result.map_err(ApiError::too_many_requests)
+        charge(&self.total_checkouts, budget)
     }
 
     /// Counts the look-up of a checkout against the client's address, and against all addresses.
     pub(crate) fn charge_return(&self, client: AddressKey) -> Result<(), ApiError> {
-        let now = Instant::now();
-        let result = self.returns.lock().try_acquire(client.site(), now);
-        result.map_err(ApiError::too_many_requests)?;
+        charge(&self.returns, client.site())?;
         self.charge_checkout_budget(CheckoutBudget::Returns)
     }
 
     /// Whether to log a webhook that failed verification. Anyone can send such a webhook, so most
     /// are not logged.
     pub(crate) fn may_log_webhook(&self) -> bool {
-        let mut limit = self.webhook_warnings.lock();
-        limit.try_acquire((), Instant::now()).is_ok()
+        charge(&self.webhook_warnings, ()).is_ok()
     }
 
     pub(crate) fn record_failure(&self, client: AddressKey) {
@@ -196,10 +187,8 @@ impl RateLimits {
             AmountPool::Subscribers => "Subscribers",
         };
         let name = format!("invoice {pool} {}", client.site().address());
-        let Some(wait) = self
-            .shared_wait(RateLimit::per_day(INVOICES_PER_DAY), &name)
-            .await?
-        else {
+        let limit = RateLimit::per_day(INVOICES_PER_DAY);
+        let Some(wait) = self.shared_wait(limit, &name).await? else {
             return Ok(());
         };
         let mut error = ApiError::too_many_requests(wait);
@@ -235,10 +224,7 @@ impl RateLimits {
     /// subscription's backup from the bucket. The limit exists because anyone can request the
     /// status of a newly generated key, and each read costs requests to the bucket.
     pub(crate) fn may_read_backup(&self) -> bool {
-        self.backup_reads
-            .lock()
-            .try_acquire((), Instant::now())
-            .is_ok()
+        charge(&self.backup_reads, ()).is_ok()
     }
 
     /// Refuses a sign-up if `wait` is set. Apps show the error's text to the user, so the text
@@ -284,8 +270,8 @@ fn describe_wait(wait: Duration) -> String {
     }
 }
 
-fn reject_if_throttled(wait: Option<Duration>) -> Result<(), ApiError> {
-    wait.map(ApiError::too_many_requests).map_or(Ok(()), Err)
+fn charge<K: Eq + Hash>(limit: &Mutex<LocalRateLimit<K>>, key: K) -> Result<(), ApiError> {
+    reject_if_throttled(limit.lock().try_acquire(key, Instant::now()).err())
 }
 
 fn per_minute<K: Eq + Hash>(count: u32) -> Mutex<LocalRateLimit<K>> {

@@ -32,10 +32,8 @@ impl Standings<'_> {
         let mut needs_quote =
             !standing.notices.is_empty() || subscription.lifecycle.ending().is_some();
         if matches!(subscription.id, SubscriptionId::Space(_)) && subscription.pass.is_none() {
-            needs_quote = !offline
-                .offline_spaces_of(Some(subscription), now)
-                .await?
-                .is_empty();
+            let spaces = offline.offline_spaces_of(subscription, now).await?;
+            needs_quote = !spaces.is_empty();
         }
         if needs_quote {
             let quote = Box::pin(offline.quote(subscription, None, now)).await?;

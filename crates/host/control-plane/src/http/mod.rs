@@ -5,4 +5,4 @@ mod response;
 
 pub(crate) use local_only::detect_remote_request;
 pub use local_only::local_only;
-pub(crate) use response::{ApiError, json, public_json, with_route};
+pub(crate) use response::{ApiError, json, public_json, reject_if_throttled, with_route};

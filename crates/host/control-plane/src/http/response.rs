@@ -34,11 +34,6 @@ impl ApiError {
         }
     }
 
-    fn with_code(code: u16, message: impl ToString) -> ApiError {
-        let status = StatusCode::from_u16(code).unwrap_or(StatusCode::BAD_REQUEST);
-        ApiError::new(status, message)
-    }
-
     pub(crate) fn too_many_requests(retry_after: Duration) -> ApiError {
         ApiError {
             retry_after: Some(retry_after),
@@ -75,29 +70,24 @@ impl ApiError {
     }
 }
 
-impl From<RouteError> for ApiError {
-    fn from(error: RouteError) -> ApiError {
-        ApiError::with_code(error.http_status(), error)
-    }
+/// Fails with 429 if a rate limit has returned a time to `wait`.
+pub(crate) fn reject_if_throttled(wait: Option<Duration>) -> Result<(), ApiError> {
+    wait.map(ApiError::too_many_requests).map_or(Ok(()), Err)
 }
 
-impl From<AttachError> for ApiError {
-    fn from(error: AttachError) -> ApiError {
-        ApiError::with_code(error.http_status(), error)
-    }
+/// Converts the protocol's errors, each of which knows its HTTP status.
+macro_rules! from_protocol_errors {
+    ($($kind:ty),*) => {$(
+        impl From<$kind> for ApiError {
+            fn from(error: $kind) -> ApiError {
+                let status = StatusCode::from_u16(error.http_status());
+                ApiError::new(status.unwrap_or(StatusCode::BAD_REQUEST), error)
+            }
+        }
+    )*};
 }
 
-impl From<SubmitPassError> for ApiError {
-    fn from(error: SubmitPassError) -> ApiError {
-        ApiError::with_code(error.http_status(), error)
-    }
-}
-
-impl From<PayError> for ApiError {
-    fn from(error: PayError) -> ApiError {
-        ApiError::with_code(error.http_status(), error)
-    }
-}
+from_protocol_errors!(RouteError, AttachError, SubmitPassError, PayError);
 
 impl From<ControlError> for ApiError {
     fn from(error: ControlError) -> ApiError {

@@ -240,11 +240,9 @@ async fn run_sweep(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Er
 struct DeferredError(Option<StoreError>);
 
 impl DeferredError {
-    /// Stores the error in `result`, if it is the first, and returns `Ok`. Returns the error
-    /// instead if the database is unavailable or the lease is lost, because either would also fail
-    /// all remaining items.
+    /// Returns an error for which [`is_fatal`] is true. Otherwise stores the first error.
     fn defer(&mut self, result: Result<(), StoreError>) -> Result<(), StoreError> {
-        if let Err(StoreError::Unavailable(_) | StoreError::Fenced) = result {
+        if result.as_ref().is_err_and(is_fatal) {
             return result;
         }
         self.0 = self.0.take().or(result.err());
@@ -254,4 +252,10 @@ impl DeferredError {
     fn into_result(self) -> Result<(), StoreError> {
         self.0.map_or(Ok(()), Err)
     }
+}
+
+/// Whether `error` would fail every other item of a scan too: the database is unavailable, or the
+/// lease is lost.
+fn is_fatal(error: &StoreError) -> bool {
+    matches!(error, StoreError::Unavailable(_) | StoreError::Fenced)
 }

@@ -83,9 +83,10 @@ impl PendingPaymentSearch<'_> {
     ) -> Result<Evidence<T>, StoreError> {
         let mut by_space = BTreeMap::<_, Vec<T>>::new();
         for (id, &value) in &by_subscription {
-            if covers_spaces(value) {
-                let payer = self.store.subscription(id).await?;
-                for offline in self.offline.offline_spaces_of(payer.as_ref(), now).await? {
+            if covers_spaces(value)
+                && let Some(payer) = self.store.subscription(id).await?
+            {
+                for offline in self.offline.offline_spaces_of(&payer, now).await? {
                     by_space.entry(offline.space).or_default().push(value);
                 }
             }

@@ -21,7 +21,7 @@ use minca_hosting::reminder::{EmailAddress, LIMIT_HIT_SECONDS, Progress, Reminde
 use minca_hosting::retention::Cause;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
-use store::{ListedRecipient, Store, StoreError, Topic, limits_report, quota_usage};
+use store::{Store, StoreError, Topic, limits_report, quota_usage};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::billing::{
@@ -31,7 +31,6 @@ use crate::billing::{
 use crate::links::mail_query;
 use crate::mail::{Mailer, ReminderContent, kind};
 use crate::metrics::BillingMetrics;
-use crate::providers::payments::PaymentProvider;
 use crate::providers::smtp::{Email, SmtpError};
 use crate::wording::{PriceList, describe_own_rise};
 
@@ -104,7 +103,7 @@ pub struct Reminders<'a> {
     policy: &'a SharedPolicy,
     metrics: Option<&'a BillingMetrics>,
     mailer: Option<&'a Arc<Mailer>>,
-    provider: Option<&'a dyn PaymentProvider>,
+    manage_url: Option<&'a str>,
     takes_payments: bool,
     time: BillingClock<'a>,
     backups: RecordBackups<'a>,
@@ -123,7 +122,7 @@ impl Reminders<'_> {
             policy: &service.policy,
             metrics: service.metrics.as_ref(),
             mailer: service.mailer.as_ref(),
-            provider: service.provider(),
+            manage_url: service.manage_url(),
             takes_payments: service.takes_payments(),
             time: service.time(),
             backups: service.backups(),
@@ -149,25 +148,18 @@ impl Reminders<'_> {
 
         loop {
             let page = self.store.recipients(last.as_ref(), PAGE_SIZE).await?;
-            for ListedRecipient {
-                row,
-                subscription,
-                bytes,
-            } in &page
-            {
+            for listed in &page {
+                let row = &listed.row;
+                let subscription = listed.subscription.as_ref();
+                let policy = self.policy.get();
                 let hits = limited.get(&row.subscription).copied().unwrap_or_default();
                 // Also list a recipient whose row cannot be decrypted. `remind` then fails for that
                 // recipient, which reports the damage to the operator.
                 let is_due =
                     Recipient::open(&row.id, &row.sealed, self.secret).is_none_or(|opened| {
                         let progress = &opened.progress;
-                        progress.next_step(
-                            subscription.as_ref(),
-                            *bytes,
-                            hits,
-                            &self.policy.get(),
-                            now,
-                        ) != Step::Wait
+                        progress.next_step(subscription, listed.bytes, hits, &policy, now)
+                            != Step::Wait
                     });
                 pending.extend(is_due.then_some(row.id));
             }
@@ -357,10 +349,7 @@ impl Reminders<'_> {
             for space in &stated.spaces {
                 let id = SubscriptionId::Space(*space);
                 let own = self.store.subscription(&id).await?;
-                let own = Subscription {
-                    ledger: self.store.ledger_state(&id).await?,
-                    ..own.unwrap_or_else(|| Subscription::new(id, now))
-                };
+                let own = self.ledgers.with_ledger(id, own, now).await?;
                 let mut amount = Box::pin(self.standings.of(&own, now)).await?.amount_due;
                 if amount.is_none() {
                     // The notice can take effect shortly before the space goes offline.
@@ -412,7 +401,7 @@ impl Reminders<'_> {
 
         let query = || mail_query(&subscription.id, recipient, now, self.secret);
         let has_renewal = !lifecycle.renewals.is_empty();
-        let provider = self.provider;
+
         Ok(ReminderContent {
             actions: Vec::new(),
             rise: (reminder.rise)
@@ -434,9 +423,7 @@ impl Reminders<'_> {
             payment_query: (needs_payment && self.takes_payments)
                 .then(query)
                 .transpose()?,
-            manage_url: provider
-                .filter(|_| has_renewal)
-                .and_then(|provider| provider.manage_url()),
+            manage_url: self.manage_url.filter(|_| has_renewal),
         })
     }
 }
@@ -460,17 +447,8 @@ async fn deliver(
     metrics: Option<BillingMetrics>,
     delivery: Delivery,
 ) -> Result<bool, Error> {
-    let Delivery {
-        id,
-        revision,
-        email,
-        kind,
-        sealed,
-        bounced,
-    } = delivery;
-
     let start = Instant::now();
-    let claim = store.claim_recipient(&id, revision, CLAIM_DURATION.as_secs());
+    let claim = store.claim_recipient(&delivery.id, delivery.revision, CLAIM_DURATION.as_secs());
     let Some(claim) = claim.await? else {
         return Ok(false);
     };
@@ -479,19 +457,19 @@ async fn deliver(
     let send = async {
         session
             .insert(mailer.smtp.connect().await?)
-            .send(email)
+            .send(delivery.email)
             .await
     };
     let result = timeout_at(start + SEND_TIMEOUT, Box::pin(send)).await;
     let result = result.unwrap_or(Err(SmtpError::Timeout));
     if let Some(metrics) = metrics {
-        metrics.record_mail(kind, &result);
+        metrics.record_mail(delivery.kind, &result);
     }
 
     let record = || async {
         match &result {
-            Ok(()) => claim.record(&sealed).await,
-            Err(SmtpError::RecipientRejected) => claim.record(&bounced).await,
+            Ok(()) => claim.record(&delivery.sealed).await,
+            Err(SmtpError::RecipientRejected) => claim.record(&delivery.bounced).await,
             Err(_) => claim.release().await,
         }
     };

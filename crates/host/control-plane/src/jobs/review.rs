@@ -13,7 +13,7 @@ use jobs::{Job, Next, Queue, Runner};
 use minca_hosting::retention::Clocks;
 use store::{DueReview, StoreError};
 
-use super::DeferredError;
+use super::{DeferredError, is_fatal};
 use crate::billing::SubscriptionService;
 
 /// `BATCH_SIZE` is the most due reviews that one query returns. One run of the review job makes at
@@ -151,7 +151,7 @@ impl SubscriptionService {
                     Some(retry_at)
                 }
             },
-            Err(StoreError::Unavailable(_) | StoreError::Fenced) => return result.map(drop),
+            Err(error) if is_fatal(error) => return result.map(drop),
             Err(_) => Some(retry_at),
         };
         self.store.finish_review(&due, next_at).await?;

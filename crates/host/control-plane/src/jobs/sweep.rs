@@ -21,9 +21,9 @@ use store::{
 };
 use utoipa::ToSchema;
 
-use super::DeferredError;
 use super::pending_payments::{PendingPaymentSearch, PendingPayments};
 use super::review::BATCH_SIZE;
+use super::{DeferredError, is_fatal};
 use crate::billing::{
     BillingClock, Ledgers, PAGE_SIZE, Payments, RecordBackups, ReviewOutcome, Reviewer,
     SubscriptionService,
@@ -211,7 +211,7 @@ impl Sweep<'_> {
         while !page.is_empty() {
             for (_, id) in &page {
                 match Box::pin(self.sweep_one(permit, id, &pending, report)).await {
-                    Err(error) if is_fatal(&error) => return Err(error),
+                    Err(error) if error.downcast_ref().is_some_and(is_fatal) => return Err(error),
                     swept => result = result.and(swept),
                 }
             }
@@ -397,13 +397,4 @@ impl Sweep<'_> {
         }
         Ok(())
     }
-}
-
-/// Whether `error` means that the database is unavailable or the lease is lost. Either would fail
-/// the sweep of every other subscription too.
-fn is_fatal(error: &Error) -> bool {
-    matches!(
-        error.downcast_ref(),
-        Some(StoreError::Unavailable(_) | StoreError::Fenced)
-    )
 }

@@ -11,7 +11,7 @@ use store::{RateLimit, Store, StoreError};
 use tokio::time::{Instant, timeout_at};
 
 use super::Mailer;
-use crate::http::ApiError;
+use crate::http::{ApiError, reject_if_throttled};
 use crate::metrics::BillingMetrics;
 use crate::providers::smtp::{Email, SmtpError};
 
@@ -69,7 +69,7 @@ impl MailRequest {
     /// Counts the request against the client's limit.
     pub(crate) async fn charge_client(&self) -> Result<(), ApiError> {
         let name = format!("from {}", self.client.site().address());
-        refuse(self.charge(&name, MAILS_PER_CLIENT).await?)
+        reject_if_throttled(self.charge(&name, MAILS_PER_CLIENT).await?)
     }
 
     /// Counts the request against the total of `audience`.
@@ -80,7 +80,7 @@ impl MailRequest {
             Audience::Attached => ("total attached", MAILS_PER_AUDIENCE),
             Audience::Paying => ("total paying", MAILS_PER_AUDIENCE),
         };
-        refuse(self.charge(name, per_day).await?)
+        reject_if_throttled(self.charge(name, per_day).await?)
     }
 
     /// Sends `email` within the limits of its mailbox, and then within the total of `audience`, if
@@ -133,7 +133,7 @@ impl MailRequest {
     ) -> Result<bool, ApiError> {
         let mailbox = email.to.mailbox();
         let pair = format!("{mailbox} from {}", self.client.site().address());
-        refuse(self.charge(&pair, MAILS_PER_MAILBOX_AND_CLIENT).await?)?;
+        reject_if_throttled(self.charge(&pair, MAILS_PER_MAILBOX_AND_CLIENT).await?)?;
         if self.charge(&mailbox, MAILS_PER_MAILBOX).await?.is_some() {
             return Ok(false);
         }
@@ -157,8 +157,4 @@ impl MailRequest {
             .charge_rate_limit(&key, RateLimit::per_day(per_day), now)
             .await
     }
-}
-
-fn refuse(wait: Option<Duration>) -> Result<(), ApiError> {
-    wait.map(ApiError::too_many_requests).map_or(Ok(()), Err)
 }

@@ -35,20 +35,12 @@ pub struct Mailer {
     pub(crate) smtp: SmtpClient,
     pub(super) confirmation_sessions: Semaphore,
     pub(super) link_sessions: Semaphore,
-    host_name: String,
-    host_url: String,
-    contact: String,
-    privacy: String,
-    advertised_price: String,
+    host: Settings,
 }
 
 /// The values that every template uses.
 struct CommonFields<'a> {
-    host_name: &'a str,
-    host_url: &'a str,
-    /// The operator's email address. Like `privacy`, it is empty if it is not configured.
-    contact: &'a str,
-    privacy: &'a str,
+    host: &'a Settings,
     /// The first characters of the space's id if the mail is about a self-funded space, or `None`
     /// if it is about an account.
     space: Option<String>,
@@ -81,10 +73,6 @@ struct ReminderBody<'a> {
     pay_url: Option<String>,
     /// The start of each space's id, and the page on which anyone pays for that space.
     space_urls: Vec<(String, String)>,
-    /// For how many days `pay_url` shows an account's balance and size.
-    details_days: u64,
-    /// The setting `hosting.price`, which may be empty.
-    advertised_price: &'a str,
 }
 
 /// Everything that a reminder states.
@@ -131,11 +119,7 @@ impl Mailer {
             smtp,
             confirmation_sessions: Semaphore::new(MAX_SESSIONS),
             link_sessions: Semaphore::new(MAX_SESSIONS),
-            host_name: settings.name.clone(),
-            host_url: settings.url.clone(),
-            contact: settings.contact.clone(),
-            privacy: settings.privacy.clone(),
-            advertised_price: settings.price.clone(),
+            host: settings.clone(),
         }
     }
 
@@ -149,13 +133,13 @@ impl Mailer {
         let common = self.common(recipient, secret);
         let body = ConfirmationBody {
             common: &common,
-            confirm_url: format!("{}{CONFIRM_PATH}?t={token}", self.host_url),
+            confirm_url: format!("{}{CONFIRM_PATH}?t={token}", self.host.url),
             valid_hours: CONFIRMATION_TTL_SECONDS / 3_600,
         };
         Ok(Email {
             to: recipient.address.clone(),
             id: message_id(token, secret),
-            subject: format!("Confirm your reminders from {}", self.host_name),
+            subject: format!("Confirm your reminders from {}", self.host.name),
             body: body.render()?,
             unsubscribe_url: Some(common.unsubscribe_url),
         })
@@ -170,7 +154,7 @@ impl Mailer {
         secret: &BucketSecret,
     ) -> askama::Result<Email> {
         let links = tokens.iter().map(|(id, token)| {
-            let url = format!("{}{SUBSCRIPTION_PATH}?t={token}", self.host_url);
+            let url = format!("{}{SUBSCRIPTION_PATH}?t={token}", self.host.url);
             (name_subscription(id), url)
         });
         let body = LinksBody {
@@ -183,7 +167,7 @@ impl Mailer {
         Ok(Email {
             to,
             id: message_id(&body, secret),
-            subject: format!("Your subscription at {}", self.host_name),
+            subject: format!("Your subscription at {}", self.host.name),
             body,
             unsubscribe_url: None,
         })
@@ -200,10 +184,10 @@ impl Mailer {
         secret: &BucketSecret,
     ) -> askama::Result<Email> {
         let common = self.common(recipient, secret);
-        let subject = content.reminder.headline(&self.host_name, u64::long_date);
+        let subject = content.reminder.headline(&self.host.name, u64::long_date);
 
         let name = format!("{id} {} {subject}", recipient.revision);
-        let pay_url = |query| format!("{}{PAY_PATH}?{query}", self.host_url);
+        let pay_url = |query| format!("{}{PAY_PATH}?{query}", self.host.url);
         let body = ReminderBody {
             common: &common,
             content,
@@ -213,8 +197,6 @@ impl Mailer {
                 .iter()
                 .map(|(space, query)| (short_id(space), pay_url(query)))
                 .collect(),
-            details_days: VIEWER_TOKEN_DAYS,
-            advertised_price: &self.advertised_price,
         };
         Ok(Email {
             to: recipient.address.clone(),
@@ -228,15 +210,12 @@ impl Mailer {
     fn common(&self, recipient: &Recipient, secret: &BucketSecret) -> CommonFields<'_> {
         let token = with_checksum(&recipient.unsubscribe_token(secret), secret);
         CommonFields {
-            host_name: &self.host_name,
-            host_url: &self.host_url,
-            contact: &self.contact,
-            privacy: &self.privacy,
+            host: &self.host,
             space: match recipient.subscription {
                 SubscriptionId::Account(_) => None,
                 SubscriptionId::Space(space) => Some(short_id(&space)),
             },
-            unsubscribe_url: format!("{}{STOP_PATH}?t={token}", self.host_url),
+            unsubscribe_url: format!("{}{STOP_PATH}?t={token}", self.host.url),
         }
     }
 }

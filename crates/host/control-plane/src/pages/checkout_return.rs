@@ -62,10 +62,7 @@ impl Pages {
         let shown = ReturnPage {
             host_name: &self.settings.name,
             contact: &self.settings.contact,
-            manage_url: self
-                .service
-                .provider()
-                .and_then(|provider| provider.manage_url()),
+            manage_url: self.service.manage_url(),
             outcome,
             back: link
                 .payee_query()
@@ -164,11 +161,7 @@ impl Pages {
             return Ok(None);
         }
 
-        Ok(self
-            .service
-            .standings()
-            .of(payee, now)
-            .await?
-            .describe_amount_due())
+        let standing = self.service.standings().of(payee, now).await?;
+        Ok(standing.describe_amount_due())
     }
 }

@@ -100,10 +100,7 @@ impl Pages {
                 if found.as_ref().is_none_or(|found| found.pass.is_none())
                     && self.needs_own_payment(space, now).await?
                 {
-                    let subscription = Subscription {
-                        ledger: store.ledger_state(&named).await?,
-                        ..found.unwrap_or_else(|| Subscription::new(named, now))
-                    };
+                    let subscription = service.ledgers().with_ledger(named, found, now).await?;
                     return Ok(Ok(Payee {
                         subscription,
                         may_see_details: false,

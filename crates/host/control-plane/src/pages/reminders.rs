@@ -30,6 +30,9 @@ const RECIPIENT_LIMITS: RecipientLimits = RecipientLimits {
     per_source: 5,
 };
 
+/// When reminders are sent, as the pages say it.
+const WHEN: &str = "before the paid time runs out, hosting ends or data is deleted";
+
 /// The token of an unsubscribe link.
 struct Unsubscription<'a> {
     token: &'a str,
@@ -55,11 +58,8 @@ impl Unsubscription<'_> {
     }
 
     async fn address(&self, service: &SubscriptionService) -> Option<EmailAddress> {
-        let row = service
-            .store
-            .recipient_to_unsubscribe(&self.key())
-            .await
-            .ok()??;
+        let row = service.store.recipient_to_unsubscribe(&self.key()).await;
+        let row = row.ok()??;
         Some(Recipient::open(&row.id, &row.sealed, &service.secret)?.address)
     }
 }
@@ -119,11 +119,8 @@ async fn confirm(
     id: ContentId,
     mut recipient: Recipient,
 ) -> Result<Page, Error> {
-    if service
-        .bucket
-        .is_recipient_removed(&id, &service.secret)
-        .await?
-    {
+    let secret = &*service.secret;
+    if service.bucket.is_recipient_removed(&id, secret).await? {
         return Ok(Page::Invalid);
     }
 
@@ -136,7 +133,7 @@ async fn confirm(
         recipient.progress = Progress::new(&id, &earlier.unwrap_or_default(), has_others);
     }
 
-    let row = recipient.to_row(id, recipient.seal(&id, &service.secret)?, &service.secret);
+    let row = recipient.to_row(id, recipient.seal(&id, secret)?, secret);
     Ok(
         match service.store.add_recipient(&row, RECIPIENT_LIMITS).await? {
             Enrollment::Listed(listed) => {
@@ -177,79 +174,56 @@ async fn unsubscribe(
 
 impl Page {
     fn render(&self, host_name: &str) -> Response {
-        let question;
-        let (status, title, text, button) = match self {
-            Page::Confirm(address) => {
-                question = format!(
-                    "We will email {} before the paid time runs out, hosting ends or data is deleted.",
-                    address.as_str()
-                );
-                (
-                    StatusCode::OK,
-                    "Turn on reminders?",
-                    &*question,
-                    Some("Turn on reminders"),
-                )
-            }
-            Page::Confirmed => (
-                StatusCode::OK,
-                "Reminders are on",
-                "We will email you before the paid time runs out, hosting ends or data is deleted. Every reminder has a link that stops them.",
-                None,
-            ),
-            Page::Full => (
-                StatusCode::CONFLICT,
-                "Too many addresses",
-                "Too many addresses already get these reminders, in total or from your network. Unsubscribe one of them, then open this link again.",
-                None,
-            ),
-            Page::Invalid => (
-                StatusCode::NOT_FOUND,
-                "This link does not work",
-                "It has expired or is incomplete. Open the whole link from the email, or ask for reminders again in your app, which may offer them only on a paid plan.",
-                None,
-            ),
-            Page::InvalidStop => (
-                StatusCode::NOT_FOUND,
-                "This link is not valid",
-                "Nothing was changed. If you still get reminders, open the whole link from the latest one.",
-                None,
-            ),
-            Page::Stop(address) => {
-                question = format!(
-                    "We will no longer email {} before the paid time runs out, hosting ends or data is deleted. Hosting itself is not affected.",
-                    address.as_ref().map_or("you", EmailAddress::as_str)
-                );
-                (
-                    StatusCode::OK,
-                    "Stop reminders?",
-                    &*question,
-                    Some("Stop reminders"),
-                )
-            }
-            Page::Stopped => (
-                StatusCode::OK,
-                "Reminders are off",
-                "You will get no more of these emails. You can turn them on again in your app, which may offer them only on a paid plan.",
-                None,
-            ),
-            Page::Unavailable => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "Please try again",
-                "The host is temporarily unavailable.",
-                Some("Try again"),
-            ),
-        };
-
-        page(
-            status,
-            &Notice {
+        let show = |status, title, text: &str, button| {
+            let notice = Notice {
                 host_name,
                 title,
                 text,
                 button,
                 contact: "",
-            },
-        )
+            };
+            page(status, &notice)
+        };
+        match self {
+            Page::Confirm(address) => {
+                let text = format!("We will email {} {WHEN}.", address.as_str());
+                let button = Some("Turn on reminders");
+                show(StatusCode::OK, "Turn on reminders?", &text, button)
+            }
+            Page::Confirmed => {
+                let text =
+                    format!("We will email you {WHEN}. Every reminder has a link that stops them.");
+                show(StatusCode::OK, "Reminders are on", &text, None)
+            }
+            Page::Full => {
+                let text = "Too many addresses already get these reminders, in total or from your network. Unsubscribe one of them, then open this link again.";
+                show(StatusCode::CONFLICT, "Too many addresses", text, None)
+            }
+            Page::Invalid => {
+                let text = "It has expired or is incomplete. Open the whole link from the email, or ask for reminders again in your app, which may offer them only on a paid plan.";
+                show(StatusCode::NOT_FOUND, "This link does not work", text, None)
+            }
+            Page::InvalidStop => {
+                let text = "Nothing was changed. If you still get reminders, open the whole link from the latest one.";
+                show(StatusCode::NOT_FOUND, "This link is not valid", text, None)
+            }
+            Page::Stop(address) => {
+                let address = address.as_ref().map_or("you", EmailAddress::as_str);
+                let text = format!(
+                    "We will no longer email {address} {WHEN}. Hosting itself is not affected."
+                );
+                let button = Some("Stop reminders");
+                show(StatusCode::OK, "Stop reminders?", &text, button)
+            }
+            Page::Stopped => {
+                let text = "You will get no more of these emails. You can turn them on again in your app, which may offer them only on a paid plan.";
+                show(StatusCode::OK, "Reminders are off", text, None)
+            }
+            Page::Unavailable => {
+                let status = StatusCode::SERVICE_UNAVAILABLE;
+                let text = "The host is temporarily unavailable.";
+                show(status, "Please try again", text, Some("Try again"))
+            }
+        }
     }
 }

@@ -187,8 +187,7 @@ impl Pages {
         }
 
         // An address and a ledger outlive their subscription.
-        let mut former = Subscription::new(id, now);
-        former.ledger = store.ledger_state(&id).await?;
+        let mut former = service.ledgers().with_ledger(id, None, now).await?;
         former.lifecycle.deleted_at = store.deleted_at(&id, now).await?.unwrap_or(0);
         Ok(Some((holder, former)))
     }

@@ -136,7 +136,7 @@ impl Pages {
             pay_url: pay_url(id, standing.is_payable)?,
             instructions: (self.cashier.manual_payment_instructions(id))
                 .filter(|_| standing.is_payable),
-            manage_url: service.provider().and_then(|each| each.manage_url()),
+            manage_url: service.manage_url(),
             spaces,
             carry_space_bytes: usage.carry_space_bytes,
             lines,

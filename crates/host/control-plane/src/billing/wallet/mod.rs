@@ -55,6 +55,12 @@ pub enum WalletError {
     AlreadyAssigned(SubscriptionId),
 }
 
+impl From<jobs::Error> for WalletError {
+    fn from(error: jobs::Error) -> WalletError {
+        WalletError::Backup(error)
+    }
+}
+
 impl WalletError {
     /// Whether the bucket fails the requests for one record's backup, and answers others.
     fn is_failing_object(&self) -> bool {
@@ -65,9 +71,7 @@ impl WalletError {
             .downcast_ref()
             .is_some_and(BackupError::is_failing_object)
     }
-}
 
-impl WalletError {
     /// Describes the error for `doctor` and the alerts, which run in other processes.
     fn to_failure(&self) -> ScanFailure {
         let cause = match self {

@@ -149,12 +149,8 @@ impl ScanStatus {
         };
         let mut failures = Vec::new();
         for read in ChainRead::ALL {
-            failures.extend(
-                store
-                    .scan_failure(read)
-                    .await?
-                    .map(|failure| (read, failure)),
-            );
+            let failure = store.scan_failure(read).await?;
+            failures.extend(failure.map(|failure| (read, failure)));
         }
         let position = Position::load(store, checkpoint).await?;
         Ok(position.map(|position| ScanStatus {
@@ -209,12 +205,8 @@ impl ScanProgress<'_> {
     /// When the host last read a chain, in seconds since 1970. `None` if it never took wallet
     /// payments.
     pub(crate) async fn last_read_at(&self) -> Result<Option<u64>, StoreError> {
-        Ok(self
-            .positions()
-            .await?
-            .iter()
-            .map(|position| position.read_until(ChainRead::First))
-            .max())
+        let read_until = |position: &Position| position.read_until(ChainRead::First);
+        Ok(self.positions().await?.iter().map(read_until).max())
     }
 
     /// Returns the subscriptions that may have a wallet payment which their ledgers lack, each with

@@ -25,10 +25,7 @@ impl DurableRecords<'_> {
     /// the bucket.
     pub(super) async fn latest(&self, key: WalletKey) -> Result<Option<WalletRecord>, WalletError> {
         let id = key.id();
-        self.backups
-            .merge_wallet_record(&id)
-            .await
-            .map_err(WalletError::Backup)?;
+        self.backups.merge_wallet_record(&id).await?;
         Ok(self.store.wallet_record(&id).await?)
     }
 
@@ -56,10 +53,7 @@ impl DurableRecords<'_> {
     pub(super) async fn back_up(&self, key: WalletKey) -> Result<WalletRecord, WalletError> {
         let id = key.id();
         let record_key = RecordKey::wallet(&id);
-        self.backups
-            .back_up_promptly(&record_key)
-            .await
-            .map_err(WalletError::Backup)?;
+        self.backups.back_up_promptly(&record_key).await?;
         self.store
             .wallet_record(&id)
             .await?

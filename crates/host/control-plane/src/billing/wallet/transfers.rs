@@ -134,12 +134,8 @@ impl Transfers<'_> {
         let recorded = recorded
             .filter(|(other, _)| transfer.resembles(other))
             .count();
-        if recorded
-            >= found
-                .iter()
-                .filter(|other| transfer.resembles(other))
-                .count()
-        {
+        let similar = found.iter().filter(|other| transfer.resembles(other));
+        if recorded >= similar.count() {
             return Ok(());
         }
         let state = self.first_state(&transfer).await?;
@@ -183,10 +179,7 @@ impl Transfers<'_> {
             .post(id, &[transfer.posting()], Some(purpose))
             .await?;
         self.reviewer.review_now(id).await?;
-        self.backups
-            .back_up(id)
-            .await
-            .map_err(WalletError::Backup)?;
+        self.backups.back_up(id).await?;
         // A rollback of the database may have removed the entry together with its pending backup.
         if !self.store.has_postings(id, &[transfer.posting()]).await? {
             return Err(WalletError::Conflict);
@@ -224,11 +217,8 @@ impl Transfers<'_> {
     }
 
     async fn invoice_for(&self, transfer: &TokenTransfer) -> Result<Option<Invoice>, WalletError> {
-        match self
-            .records
-            .latest(WalletKey::Invoice(transfer.receiver, transfer.amount))
-            .await
-        {
+        let key = WalletKey::Invoice(transfer.receiver, transfer.amount);
+        match self.records.latest(key).await {
             // An operator can assign this transfer, so one invoice must not stop the scan.
             Err(WalletError::Store(StoreError::Corrupt(_))) => Ok(None),
             record => Ok(record?.and_then(|record| record.content.as_invoice())),

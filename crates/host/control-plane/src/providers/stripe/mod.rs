@@ -404,13 +404,9 @@ impl PaymentProvider for Stripe {
         host: Did,
         since: u64,
     ) -> Result<Vec<(SubscriptionId, Renewal)>, ProviderError> {
-        Ok(self
-            .list_renewals(host, since)
-            .await?
-            .into_iter()
-            .flatten()
-            .map(|listed| (listed.subscription, listed.renewal))
-            .collect())
+        let listed = self.list_renewals(host, since).await?.into_iter().flatten();
+        let pairs = listed.map(|listed| (listed.subscription, listed.renewal));
+        Ok(pairs.collect())
     }
 
     async fn has_renewal_ended(&self, id: &str) -> Result<bool, ProviderError> {
