@@ -103,7 +103,8 @@ impl StoredSpace<'_> {
         }))
     }
 
-    /// A refused change is not stored, so a full history stays somewhat below its limit.
+    /// Returns a message if the access history has reached 95% of its limit. A full history stays
+    /// below the limit itself, because the change that would exceed it is refused.
     async fn exceeded_history(&self) -> Result<Option<String>, ExplainError> {
         let max = self.limits.history as u64;
         let size = self.store.load_size(&self.space).await?;

@@ -1,9 +1,11 @@
 //! The paths of the pages, and the encrypted tokens in the links to them.
 //!
-//! The token `t` names the subscription. It never expires and may be passed on to whoever pays, so
-//! it does not entitle its holder to see an account's balance or size. A mail adds the token `v`,
-//! which does. Only the subscriber can add an address to an account, and `v` works only while that
-//! address is enrolled. So does the token of a subscription's page, which reminders never contain.
+//! - The payment page's `t` names a subscription. It never expires, and may be passed on to a
+//!   payer.
+//! - The payment page's `v` also shows an account's balance and size. Only the subscriber gets it.
+//! - The token of a subscription's page allows cancelling, so reminders never contain it.
+//!
+//! The last two work only while the address to which they were mailed stays confirmed.
 
 use axum::http::{HeaderMap, HeaderValue, header};
 use backup::{Recipient, encrypt_document};
@@ -52,7 +54,7 @@ pub(crate) struct Link {
     pub(crate) space: Option<String>,
     /// The amount with which the form starts.
     pub(crate) amount: Option<String>,
-    /// On the payment page a token of [`seal_checkout`], and on the return the provider's id.
+    /// The payment page reads a token of [`seal_checkout`] here. The return page reads Stripe's id.
     pub(crate) checkout: Option<String>,
     pub(crate) cancelled: Option<String>,
 }
@@ -66,7 +68,7 @@ impl Link {
         Some(format!("{name}={}", encode_uri_component(value)))
     }
 
-    /// Like [`Link::payee_query`], with the mail's token.
+    /// Like [`Link::payee_query`], with the token `v`.
     pub(crate) fn own_query(&self) -> String {
         let viewer = self
             .v
@@ -75,7 +77,7 @@ impl Link {
         self.payee_query().into_iter().chain(viewer).collect()
     }
 
-    /// The `Set-Cookie` header that keeps the mail's token, for a host at `origin`.
+    /// The `Set-Cookie` header that keeps the token `v`, for a host at `origin`.
     pub(crate) fn viewer_cookie(&self, origin: &str) -> Option<HeaderValue> {
         let token = encode_uri_component(self.v.as_ref()?);
         let secure = if origin.starts_with("https:") {
@@ -90,7 +92,7 @@ impl Link {
         cookie.try_into().ok()
     }
 
-    /// Takes the mail's token from its cookie, if this is the link back from a checkout page.
+    /// Takes the token `v` from its cookie, if this is the link back from a checkout page.
     pub(crate) fn restore_viewer(&mut self, headers: &HeaderMap) {
         if self.cancelled.is_none() || self.v.is_some() {
             return;
@@ -103,8 +105,8 @@ impl Link {
     }
 }
 
-/// Returns the token with which the page of the subscription `id` offers the checkout page at `url`
-/// after a redirect. `now` is in seconds since 1970.
+/// Encrypts the checkout page's `url` for the redirect to the payment page of `id`, so that nobody
+/// can make that page link to another site. `now` is in seconds since 1970.
 pub(crate) fn seal_checkout(
     id: &SubscriptionId,
     (amount, url): (Money, &str),
@@ -177,7 +179,7 @@ impl Holder {
         Holder::open(PAGE_LABEL, token, now, secret)
     }
 
-    /// The query string of the payment page of `id`, with its details for as long as this token works.
+    /// The query string of the payment page of `id`. An account's `v` expires with this holder.
     pub(crate) fn payment_query(
         &self,
         id: &SubscriptionId,

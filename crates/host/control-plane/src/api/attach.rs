@@ -268,7 +268,7 @@ impl Handler {
             .await?;
 
         let did = account.to_string();
-        // Apps pay first, so let the operator find what this account has paid.
+        // Apps pay before they attach. Name the account, so that the operator can find its payment.
         let applicant = |lifecycle: &mut Lifecycle| lifecycle.applicant = Some(applicant_key(&did));
         service.ledgers().update_lifecycle(id, applicant).await?;
 

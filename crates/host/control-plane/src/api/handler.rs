@@ -195,7 +195,7 @@ impl Handler {
         body: &[u8],
         client: AddressKey,
     ) -> Result<String, ApiError> {
-        // A host that has lost its provider goes on, so that it records the failed checkout.
+        // If Stripe was removed from the settings, go on: the failed checkout postpones deletions.
         if !self.service.takes_payments()
             && self.service.payments().payments_ended_at().await?.is_none()
         {
@@ -275,8 +275,8 @@ impl Handler {
         refusal
     }
 
-    /// Rejects a request whose path a proxy decoded. The request does not count as a bad signature,
-    /// because a 429 would soon replace the explanation.
+    /// Rejects a request whose path a proxy decoded. It does not count as a bad signature, or the
+    /// client would soon get a 429 instead of the advice in [`DECODED_PATH`].
     fn decoded_path(&self) -> ApiError {
         self.decoded_path_warning.call_once(|| {
             tracing::warn!("rejected a hosting request (logged once): {DECODED_PATH}");

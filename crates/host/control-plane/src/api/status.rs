@@ -163,8 +163,8 @@ impl Handler {
         Ok(())
     }
 
-    /// Sets the status's `notices` and `offline`. A notice is left out if its deletion date cannot
-    /// be backed up.
+    /// Sets the status's `notices` and `offline`. Leaves out a notice whose deletion date cannot be
+    /// backed up, because a restore could then move a stated date earlier.
     async fn report_notices(
         &self,
         status: &mut Status,

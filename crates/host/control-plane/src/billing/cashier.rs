@@ -56,14 +56,15 @@ struct AcceptedPayment {
     payer: Subscription,
     /// Whether the database has the subscription.
     exists: bool,
-    /// Has an offer only if the payment accepts that offer.
+    /// `quote.offer` is set only if this payment also pays for spaces that the account never
+    /// hosted.
     quote: Quote,
     now: u64,
 }
 
 /// Why no payment was started.
 enum StartError {
-    /// The host does not accept the request. This postpones no deletion.
+    /// The request is at fault. Unlike `Host`, this is not recorded as a failed checkout.
     Request(ApiError),
     /// The host or its payment provider could not take the payment.
     Host(ApiError),
@@ -139,8 +140,8 @@ impl Cashier {
     }
 
     /// Checks that the host accepts this payment, and opens a checkout page or an invoice for it.
-    /// If the host cannot take the payment, the deletions that the payment would have prevented
-    /// wait as for a pending payment.
+    /// If the host is at fault for a failure, it postpones the deletions that the payment would
+    /// prevent.
     pub(crate) async fn start_payment(
         &self,
         id: SubscriptionId,
@@ -175,8 +176,8 @@ impl Cashier {
         });
 
         let (result, recorded) = match started.await {
-            // Anyone can open an invoice, and it does not help a subscriber who could not pay by
-            // card.
+            // Keep the record of a failed checkout. Anyone can open an invoice, and the subscriber
+            // may have only a card.
             Ok(step @ NextStep::Transfer(_)) if service.provider().is_some() => return Ok(step),
             Ok(step) => (
                 Ok(step),
@@ -294,8 +295,8 @@ impl Cashier {
         ApiError::new(StatusCode::FORBIDDEN, message)
     }
 
-    /// Whether the host is private and has not yet learned the account behind `payer`. Apps pay
-    /// first, so the host cannot refuse the payment.
+    /// Whether the host is private, and cannot tell yet whether it admits the account of `payer`.
+    /// Apps pay before they name the account, so the host takes the payment and warns the payer.
     pub(crate) fn awaits_admission(&self, payer: &Subscription) -> bool {
         payer.carry.is_none() && !payer.is_allowed(&self.service.policy())
     }
@@ -318,7 +319,8 @@ impl Cashier {
         Ok(())
     }
 
-    /// Returns the instructions for an invoice that the bucket has.
+    /// Opens or reuses an invoice, waits for its backup, and returns the instructions for paying
+    /// it.
     async fn open_invoice(
         &self,
         payment: AcceptedPayment,
@@ -345,7 +347,7 @@ impl Cashier {
         let deletion_at = Box::pin(self.deletion_time(&payment)).await?;
         let instructions = |invoice: Invoice| {
             let mut request = invoice.to_request(chain.name());
-            // A later transfer is still credited, but an unpaid invoice postpones no deletion.
+            // State a deadline before the deletion, which an unpaid invoice does not postpone.
             request.expires = request.expires.min(deletion_at.unwrap_or(u64::MAX));
             request
         };
@@ -415,8 +417,8 @@ impl Cashier {
             None => None,
         };
 
-        // The subscriber may pass the checkout page on to another payer, so that page gives only
-        // the general prices.
+        // The subscriber may pass the checkout page on to another payer, so that page gives the
+        // prices, and neither the balance nor the size.
         let prices = PriceList::for_subscription(&self.service.policy(), &id)
             .map(|prices| prices.paragraph(request.amount));
 
@@ -439,7 +441,7 @@ impl Cashier {
             None => CheckoutBudget::Unattached,
         };
         self.limits.charge_checkout(client)?;
-        // Other clients can use up the shared budget, so that refusal is not this client's mistake.
+        // Other clients can use up the shared budget, so record this refusal as the host's fault.
         self.limits
             .charge_checkout_budget(budget)
             .map_err(StartError::Host)?;

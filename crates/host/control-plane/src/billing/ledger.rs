@@ -116,8 +116,9 @@ impl Ledgers<'_> {
         Ok(subscription)
     }
 
-    /// Returns the subscription to create for `id`. It knows that its data was deleted if it follows
-    /// a deleted one that had paid, or for which `has_payment` arrives now.
+    /// Returns the subscription to create for `id`. If `id` was deleted before, and has paid or
+    /// pays now (`has_payment`), sets `deleted_at`, so that the payer is told that the data is
+    /// gone.
     pub(crate) async fn new_subscription(
         &self,
         id: &SubscriptionId,
@@ -138,8 +139,8 @@ impl Ledgers<'_> {
         Ok(new)
     }
 
-    /// Returns the terms that a payment records in the ledger: those for `measured`, unless an
-    /// incomplete restore may have lowered them.
+    /// Returns the size and the rate for `measured`. Returns the ledger's present ones instead if
+    /// an incomplete restore may have lowered the measurement.
     pub(super) async fn terms_to_record(
         &self,
         subscription: &Subscription,

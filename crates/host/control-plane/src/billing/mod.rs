@@ -95,9 +95,7 @@ pub struct SubscriptionService {
     chain: Option<Arc<Chain>>,
     pub(crate) secret: Arc<BucketSecret>,
     pub(crate) policy: SharedPolicy,
-    /// The hosting policy from this process's own settings, on which its
-    /// [offer](SubscriptionService::offer) is based. Existing subscriptions instead follow the
-    /// `policy` field, on which all processes of the cluster agree.
+    /// This process's own settings, from which [`SubscriptionService::offer`] is derived.
     configured_policy: Policy,
     pub(crate) clock: fn() -> u64,
     pub(crate) review_interval: Duration,
@@ -108,7 +106,7 @@ pub struct SubscriptionService {
     pub(crate) scrub: Arc<Mutex<Option<ScrubState>>>,
     /// The backstop in progress, which may hold an open listing of the bucket.
     pub(crate) backstop: Arc<Mutex<Option<RecordPass>>>,
-    /// Where the search for paying accounts without an admission continues.
+    /// The page of subscriptions at which `are_payers_admitted` continues.
     pub(crate) admission_cursor: Arc<Mutex<Option<SubscriptionId>>>,
     /// See [`SubscriptionService::with_shard_leases`].
     pub(crate) shard_leases: Option<Arc<dyn Fn() -> Vec<Lease> + Send + Sync>>,
@@ -387,22 +385,22 @@ impl SubscriptionService {
         self.payments.as_ref().map(|(provider, _)| &**provider)
     }
 
-    /// The policy in force for existing subscriptions.
+    /// The policy in force for existing subscriptions. All processes agree on it.
     pub fn policy(&self) -> Arc<Policy> {
         self.policy.get()
     }
 
-    /// The settings on which the processes agree. Some may not be in force yet.
+    /// Like [`SubscriptionService::policy`], with the changes that wait, such as a rise in price.
     pub fn settings(&self) -> Arc<Policy> {
         self.policy.settings()
     }
 
-    /// The policy for the host's public description and for new subscribers.
+    /// The policy for newcomers: this process's own settings, with the price that is in force.
     pub(crate) fn offer(&self) -> Policy {
         self.policy.offer(&self.configured_policy)
     }
 
-    /// Makes this process follow the host's latest decisions now, instead of within seconds.
+    /// Reads the price and the admission rule in force now, instead of within seconds.
     pub async fn refresh_policy(&self) -> Result<(), StoreError> {
         self.store.refresh_policy(&self.policy).await
     }
@@ -441,8 +439,7 @@ impl SubscriptionService {
         id: &SubscriptionId,
         revision: Option<u64>,
     ) -> Result<bool, StoreError> {
-        // The revision does not show whether the ledger lacks an entry that the backstop will
-        // merge.
+        // Merge the backup first, because the revision does not show a missing ledger entry.
         if revision.is_some()
             && self.store.is_backstop_pending().await?
             && !matches!(self.backups().merge_backup_promptly(id).await, Ok(false))

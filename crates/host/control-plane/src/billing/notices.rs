@@ -60,8 +60,8 @@ impl Notices<'_> {
         Ok(notices.into_iter().map(with_spaces).collect())
     }
 
-    /// Returns the notices about single spaces of a subscription with `usage` whose spaces another
-    /// subscriber hosts, all of them.
+    /// Returns the notices that delete no data, because other subscribers host every space that
+    /// they cover. `usage` is that of `subscription`.
     pub(super) async fn kept_by_others(
         &self,
         subscription: &Subscription,
@@ -78,7 +78,7 @@ impl Notices<'_> {
                 .is_some_and(|ending| notice.covers(ending));
             let spaces: Vec<_> = match subscription.id {
                 SubscriptionId::Space(space) if is_whole => vec![space],
-                // An account's carry space is deleted in any case.
+                // Nobody else hosts an account's carry space, so this notice does delete data.
                 _ if is_whole => continue,
                 _ => covered.map(|(space, _)| space).collect(),
             };
@@ -98,8 +98,7 @@ impl Notices<'_> {
         Ok(kept)
     }
 
-    /// Returns the spaces of `usage` that nothing retains any more. Their passes still give their
-    /// former sizes.
+    /// Returns the deleted spaces of `usage`, which still lists them with their former sizes.
     pub(super) async fn deleted_spaces(
         &self,
         usage: &Usage,
@@ -120,8 +119,8 @@ impl Notices<'_> {
     }
 
     /// Returns the notice with the latest deletion date for the offline `space`, and its
-    /// subscription. A stranger's notice counts only if no member has one. Returns `None` if the
-    /// space is hosted, or if no notice covers it.
+    /// subscription. Prefers the subscriptions of the space's members. Returns `None` if the space
+    /// is hosted, or if no notice covers it.
     pub async fn offline_notice(
         &self,
         space: &ContentId,
@@ -139,8 +138,8 @@ impl Notices<'_> {
         space: &ContentId,
     ) -> Result<Option<Subscription>, StoreError> {
         let mut found = self.offline_notices(space).await?;
-        // Whoever holds the invite to a member's carry space, such as another host, can attach it
-        // in that member's name. Only the account's first subscription therefore counts.
+        // Count only each account's oldest subscription. Another host that holds the invite to a
+        // member's carry space could attach it later, and collect payments in that member's name.
         let mut accounts = HashSet::new();
         found.retain(|(holder, notice)| {
             let carry = holder.subscription.carry.as_ref();
@@ -159,7 +158,7 @@ impl Notices<'_> {
     ) -> Result<Vec<(RetainingSubscription, Notice)>, StoreError> {
         let store = self.store;
         let state = store.hosting_states(&[*space]).await?.pop().flatten();
-        // An attachment alone keeps none of the space's records online.
+        // A space is online only if the host accepts all of its records.
         if state.is_some_and(|state| state.policy.mode == IngestMode::All) {
             return Ok(Vec::new());
         }

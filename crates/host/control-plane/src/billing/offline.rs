@@ -43,7 +43,8 @@ pub(crate) struct OfflineCharges<'a> {
 }
 
 impl OfflineCharges<'_> {
-    /// Time offline is free while the price is unknown, because a charge could be too high.
+    /// Time offline is free while the stored price is unreadable, because a charge could be too
+    /// high.
     fn has_price(&self) -> bool {
         self.policy.get().pricing.is_some() && self.policy.is_price_known()
     }
@@ -165,8 +166,8 @@ impl OfflineCharges<'_> {
     }
 
     /// Finds the subscription's spaces that are withheld only because their time offline is unpaid,
-    /// and charges that time for as many of them as the balance covers. `trusted` is the retention
-    /// clock's time, in seconds since 1970.
+    /// and charges that time for as many of them as the balance covers. `trusted` is
+    /// `Clocks::trusted`.
     pub(super) async fn settle_passes(
         &self,
         subscription: &Subscription,
@@ -289,8 +290,8 @@ impl OfflineCharges<'_> {
         Ok(tariff.quote(&spaces))
     }
 
-    /// Returns the offline spaces that a payment can bring back, and the measurement that prices
-    /// them. The measurement is empty if there are no offline spaces.
+    /// Returns the offline spaces that a payment can bring back, and the subscription's usage, on
+    /// which their price depends. The usage is empty if there are no offline spaces.
     async fn quoted_spaces(
         &self,
         subscription: &Subscription,
@@ -332,7 +333,8 @@ impl OfflineCharges<'_> {
         let policy = self.policy.get();
         let (mut offline, _) = self.quoted_spaces(subscription, None, now).await?;
         for space in &mut offline {
-            // A paused space returns with the service, and needs no consent.
+            // A space that returns together with the service is charged for without asking the
+            // payer.
             space.is_new &= !space.is_paused;
         }
         let mut entries = Vec::new();

@@ -148,8 +148,8 @@ impl Payments<'_> {
         Ok((report, records.attempts))
     }
 
-    /// Returns whether `records` lack the newest payment that the provider has listed before, which
-    /// started at `newest`. Otherwise remembers their newest one.
+    /// Returns whether `records` lack the payment that started at `newest`, the newest one of the
+    /// last reconciliation. If they have it, stores their own newest payment for the next call.
     async fn lacks_payment(
         &self,
         newest: Option<u64>,
@@ -173,10 +173,9 @@ impl Payments<'_> {
     }
 
     /// Records that the host could not take a valid payment for the subscription `id`, which need
-    /// not exist. Marks that subscription's notices, and other subscriptions' notices about the
-    /// offline spaces that the payment would have brought back. The sweep waits for a marked
-    /// notice, because the provider has no record of a checkout page that was never opened. A mark
-    /// ends with its notice.
+    /// not exist. The provider knows nothing of that attempt, so this marks the notices that the
+    /// payment would have ended, including other subscriptions' notices about the same offline
+    /// spaces. The sweep postpones a marked notice's deletion for at most `MAX_PAYMENT_WAIT_DAYS`.
     pub(crate) async fn record_failed_checkout(
         &self,
         id: &SubscriptionId,
@@ -216,7 +215,7 @@ impl Payments<'_> {
         Ok(())
     }
 
-    /// Records that the host has opened a checkout page for the subscription `id`.
+    /// Removes the marks of failed checkouts from the notices of `id`, whose payer can now pay.
     pub(crate) async fn clear_failed_checkouts(
         &self,
         id: &SubscriptionId,

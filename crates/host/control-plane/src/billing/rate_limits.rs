@@ -40,8 +40,7 @@ const TOTAL_CHECKOUTS_PER_MINUTE: u32 = 600;
 /// such a page creates the subscription, which costs a database row and a backup.
 const FIRST_CHECKOUTS_PER_DAY: u32 = 500;
 
-/// The limit per address on new invoices. An invoice is open for a day, so at most twice as many
-/// are open.
+/// The limit per address on new invoices, each of which reserves one of a limited set of amounts.
 const INVOICES_PER_DAY: u32 = 20;
 
 /// The limit per address on looking up checkouts. Stripe limits an account's reads per month.
@@ -173,15 +172,15 @@ impl RateLimits {
             .await
     }
 
-    /// Counts a new invoice against the daily limit of the address, or of its IPv6 /48. Each pool
-    /// has its own limit, so that newcomers on a shared network do not use up that of its
-    /// subscribers.
+    /// Counts a new invoice against the daily limit of the address, or of its IPv6 /48.
+    /// Subscriptions with data are counted apart, by `pool`, so newcomers on their network cannot
+    /// lock them out.
     pub(crate) async fn charge_invoice(
         &self,
         client: AddressKey,
         pool: AmountPool,
     ) -> Result<(), ApiError> {
-        // The name's hash is the key of a stored counter.
+        // These names are part of a stored counter's key, so renaming one resets its counters.
         let pool = match pool {
             AmountPool::Public => "Public",
             AmountPool::Subscribers => "Subscribers",

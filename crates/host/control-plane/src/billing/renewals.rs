@@ -28,7 +28,7 @@ const MAX_LOOKUPS: usize = 200;
 /// How far the provider's clock may differ from the host's.
 const CLOCK_MARGIN_SECONDS: u64 = 24 * 60 * 60;
 
-/// The subscriber's name in the audit log. No operator's name has a space.
+/// The subscriber's name in the audit log. No operator can take it, because it has two words.
 const SUBSCRIBER_ACTOR: &str = "the subscriber";
 
 type Renewals = BTreeMap<SubscriptionId, Vec<Renewal>>;
@@ -111,7 +111,7 @@ impl Payments<'_> {
                 .await?;
 
             let subscription = self.store.subscription(&id).await?;
-            // The last review may have had no provider.
+            // Request a review to cancel it. The last one may have run without Stripe's settings.
             let must_cancel =
                 |found: &Subscription| current.iter().any(|renewal| found.must_cancel(renewal));
             if subscription.as_ref().is_some_and(must_cancel) {
@@ -148,8 +148,8 @@ impl Payments<'_> {
         Ok(())
     }
 
-    /// Cancels `renewal` if its subscription was deleted or erased after it started, and has no row
-    /// that a review could act on. Returns whether it did.
+    /// Cancels a monthly payment that started before its subscription was deleted or erased. No
+    /// review would do that, because the subscription has no row. Returns whether it was cancelled.
     pub(crate) async fn cancel_if_orphaned(
         &self,
         id: &SubscriptionId,
@@ -170,7 +170,7 @@ impl Payments<'_> {
             return Ok(false);
         }
 
-        // A restored tombstone has no time.
+        // A restore loses the time of a deletion. Cancel in that case too.
         let deleted_at = store.deleted_at(id, self.time.system_time().await?).await?;
         if deleted_at.is_some_and(|at| at < renewal.started_at) {
             return Ok(false);

@@ -25,7 +25,7 @@ use super::{
 /// How often a subscription is reviewed while one of its spaces waits for a payment.
 const UNPAID_POLL_SECONDS: u64 = 60 * 60;
 
-/// When a review is repeated that had to do without the stored price.
+/// The delay before a review is repeated, if the stored price was unreadable.
 const UNKNOWN_PRICE_RETRY_SECONDS: u64 = 60 * 60;
 
 /// The delay, in seconds, before a review tries again to merge a backup that it could not read.
@@ -36,7 +36,7 @@ const MERGE_RETRY_SECONDS: u64 = 5 * 60;
 enum Evidence {
     /// No restore is in progress, or the review has merged the subscription's backup.
     Complete,
-    /// The database may lack a ledger entry, such as the credit for an outage.
+    /// The ledger may lack an entry, so the review merges the backup before it stops the service.
     Unmerged,
     /// The subscription is deferred, or the review has failed to merge its backup.
     Unavailable,
@@ -107,7 +107,8 @@ impl Reviewer<'_> {
         id: &SubscriptionId,
         clocks: Clocks,
     ) -> Result<Option<ReviewOutcome>, StoreError> {
-        // Read the flags before the subscription, because the restore may end between the reads.
+        // Check for a restore first. If it ended between the reads, an old row would count as
+        // complete.
         let mut evidence = if self.store.is_restoring().await? {
             Evidence::Unmerged
         } else {
@@ -249,7 +250,7 @@ impl Reviewer<'_> {
         let expires_at = subscription.expires_at(idle_at, policy);
         let sweep_at = subscription.lifecycle.retention.due_at().or(expires_at);
         let Measurement { usage, limits } = measured;
-        // A pass keeps its size after its space is deleted, but staff read this size as stored.
+        // Leave deleted spaces out of the size that staff see, although their passes remain.
         let deleted = self.notices.deleted_spaces(&usage, clocks.now).await?;
         let mut stored = usage.clone();
         stored
@@ -273,8 +274,9 @@ impl Reviewer<'_> {
         }))
     }
 
-    /// Submits a space's own pass for a payer who has no device, once the balance covers the space's
-    /// time offline. Returns whether the subscription has changed.
+    /// Starts to host a space that someone paid for on the payment page, where no app submits its
+    /// pass. Waits until the balance covers the time offline. Returns whether the subscription has
+    /// changed.
     async fn submit_requested_pass(
         &self,
         subscription: &Subscription,

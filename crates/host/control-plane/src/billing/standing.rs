@@ -14,9 +14,7 @@ pub struct Standings<'a> {
 }
 
 impl Standings<'_> {
-    /// Returns the standing of `subscription` at `now`, in seconds since 1970. A subscription that
-    /// is in service, and has never had a notice come due, needs no query unless it has a notice
-    /// or a recent debit.
+    /// Returns the standing of `subscription` at `now`, in seconds since 1970.
     pub async fn of(&self, subscription: &Subscription, now: u64) -> Result<Standing, StoreError> {
         let mut standing = self.without_quote(subscription, now).await?;
         let offline = &self.offline;
@@ -28,7 +26,7 @@ impl Standings<'_> {
             }
         }
 
-        // A suspension withdraws the notices, but not the need to pay.
+        // Quote an ended service even without a notice, because a suspension withdraws the notices.
         let mut needs_quote =
             !standing.notices.is_empty() || subscription.lifecycle.ending().is_some();
         if matches!(subscription.id, SubscriptionId::Space(_)) && subscription.pass.is_none() {

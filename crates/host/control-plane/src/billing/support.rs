@@ -74,8 +74,8 @@ impl SubscriptionService {
         Ok(!rows.is_empty())
     }
 
-    /// Writes every pending removal of an address to the bucket. A repeated request cannot name its
-    /// own, because that address is gone.
+    /// Writes every pending removal of an address to the bucket. It takes all of them, because a
+    /// retried request can no longer look up the address that it has removed.
     pub async fn back_up_removed_addresses(&self) -> Result<(), Error> {
         let mut last = RecordKey::new(RecordKind::Recipient, "");
         loop {

@@ -20,7 +20,8 @@ pub(crate) struct ApiError {
     pub(crate) message: String,
     /// The `Retry-After` delay.
     retry_after: Option<Duration>,
-    /// A fault of the host's set-up that could be the cause.
+    /// A fault of the host's set-up, such as its clock, that could be the cause. The front-end
+    /// counts it.
     pub(crate) symptom: Option<Symptom>,
 }
 

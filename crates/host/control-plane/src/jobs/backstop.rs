@@ -1,11 +1,11 @@
-//! The backstop, which compares the host records with their backups after a restore, while the
-//! host serves (docs/decisions/0057).
+//! Compares the host records with their backups after a restore, while the host serves.
 //!
-//! The restore has trusted listings, and an automatic recovery has skipped most ledgers. The
-//! backstop merges what they missed. Nothing is swept, and no notice is given, until it has ended.
+//! To start quickly, a restore reads only the backups whose listing in the bucket differs from the
+//! database. This job, the *backstop*, merges the rest (docs/decisions/0057). Until it has ended,
+//! the sweep deletes nothing, and reviews give no notice.
 //!
-//! A record whose backup the bucket fails to read is deferred, and a second job merges it later
-//! (docs/decisions/0058).
+//! If the bucket fails to return a record's backup, the record is *deferred*: a second job merges
+//! it later (docs/decisions/0058).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const ROWS_PER_REPORT: u64 = 5_000;
 /// The longest delay between two attempts to merge a deferred record.
 const MAX_DEFERRED_DELAY: Duration = Duration::from_secs(60);
 
-/// Spawns the jobs of the backstop and of the deferred records. `reviews` is the queue of the review job, if the host has one.
+/// Spawns the backstop and the job for deferred records. `reviews` is the review job's queue.
 pub(super) fn spawn(
     runner: &Runner,
     service: &Arc<SubscriptionService>,
@@ -38,7 +38,7 @@ pub(super) fn spawn(
             if Box::pin(service.backstop_page()).await? {
                 return Ok(Next::Continue);
             }
-            // A billing round ends the restore, if the spaces are complete too.
+            // Start a billing round, which ends the restore if all spaces are restored too.
             if let Some(reviews) = reviews {
                 reviews.trigger(review::Run::Round);
             }
@@ -86,8 +86,8 @@ impl SubscriptionService {
         let Some(saved) = store.host_property(BACKSTOP_PROGRESS).await? else {
             return Ok(false);
         };
-        // Prefer the pass in memory, which has an open listing, unless another process has moved
-        // the cursor. A restore saves an empty cursor, which starts a new pass.
+        // Continue from the position in memory, which has an open listing, unless another process
+        // has saved a different one. A restore saves an empty position, which starts over.
         let is_current =
             |held: &RecordPass| serde_json::to_string(held).is_ok_and(|json| json == saved);
         let held = slot.take().filter(is_current);

@@ -1,4 +1,5 @@
-//! The step of the billing round that puts changed settings in force, when their time has come.
+//! Updates the *commitments*: the price and the admission rule that subscribers can rely on. A
+//! lower price applies at once, and a higher one 30 days after it is announced.
 
 use minca_hosting::commitments::Commitments;
 use minca_hosting::subscription::SubscriptionId;
@@ -8,12 +9,12 @@ use store::{DecisionContent, RecordKind, StoreError, Topic};
 use crate::billing::{PAGE_SIZE, SubscriptionService};
 
 impl SubscriptionService {
-    /// Moves the stored commitments towards the settings. Nobody need wait for their backup,
-    /// because the loss of a step can only delay a rise.
+    /// Announces or applies the changes of settings that are due. Does not wait for the backup,
+    /// because losing this write can only delay a rise in price.
     pub(super) async fn update_commitments(&self) -> Result<(), StoreError> {
         let store = &self.store;
         let detector = store.detector();
-        // The bucket may have later commitments, or subscriptions that the database lacks.
+        // Change nothing while the database may be older than the bucket.
         if detector.is_unverified() || detector.has_tripped() || store.is_restoring().await? {
             return Ok(());
         }
@@ -41,7 +42,8 @@ impl SubscriptionService {
         Ok(())
     }
 
-    /// Starts at the page that had a payer last time, so a long wait costs one page in each round.
+    /// Whether every paying account is admitted. Starts at the page of subscriptions on which the
+    /// last call found an unadmitted one, so repeated calls read one page each.
     async fn are_payers_admitted(&self) -> Result<bool, StoreError> {
         let mut after = self.admission_cursor.lock().await;
         let mut is_whole_pass = after.is_none();
@@ -58,8 +60,9 @@ impl SubscriptionService {
         }
     }
 
-    /// Returns the paying accounts that approval would exclude, among one page of the subscriptions
-    /// that follow `after`. Also returns where the next page starts, unless this is the last.
+    /// Returns the paying accounts that `hosting.approval` would exclude, among one page of the
+    /// subscriptions after `after`. Also returns where the next page starts, unless this is the
+    /// last.
     ///
     /// # Errors
     /// If the database fails.

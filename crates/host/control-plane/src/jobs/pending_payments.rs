@@ -15,14 +15,14 @@ use crate::billing::{OfflineCharges, Payments, Period, SubscriptionService};
 pub(super) struct PendingPayments {
     /// What the payment provider reports.
     attempts: Evidence<PaymentAttempt>,
-    /// The earliest time of a wallet payment that the host may not have credited yet.
+    /// The earliest time of a wallet payment that the scan of the chain may not have credited yet.
     unread: Evidence<u64>,
-    /// When the host last used a way to pay that it has lost. Apps no longer offer it, so the host
-    /// cannot know who would have paid.
+    /// When the host last took payments by a method that was since removed from its settings. The
+    /// sweep assumes that each subscriber whom this kept from paying would have paid.
     payments_ended_at: Option<u64>,
 }
 
-/// One kind of evidence of payments, by the data that those payments would keep.
+/// One kind of evidence of payments, indexed by what the payments would save from deletion.
 struct Evidence<T> {
     by_subscription: BTreeMap<SubscriptionId, T>,
     /// By the offline spaces that the payments would bring online. Another subscription than the
@@ -63,8 +63,7 @@ impl PendingPaymentSearch<'_> {
             payments_ended_at = payments_ended_at.max(self.progress.last_read_at().await?);
         }
         let unread = self.progress.unread_payments().await?;
-        // The wait for a dispute has no time limit, so it must not keep another subscription's
-        // data.
+        // A dispute postpones a deletion without limit, so it protects only its own subscription.
         let is_limited = |attempt| attempt != PaymentAttempt::Dispute;
         Ok(PendingPayments {
             attempts: self.with_spaces(attempts, is_limited, now).await?,
@@ -73,8 +72,7 @@ impl PendingPaymentSearch<'_> {
         })
     }
 
-    /// Extends each piece of evidence for which `covers_spaces` is true to its subscription's
-    /// offline spaces.
+    /// Also indexes each value by its subscription's offline spaces, if `covers_spaces` accepts it.
     async fn with_spaces<T: Copy>(
         &self,
         by_subscription: BTreeMap<SubscriptionId, T>,
@@ -99,8 +97,8 @@ impl PendingPaymentSearch<'_> {
 }
 
 impl PendingPayments {
-    /// The strongest attempt to pay for the data of `notice`. The subscription `id` has that notice
-    /// and `usage`.
+    /// The greatest [`PaymentAttempt`] that could save the data of `notice`. The subscription `id`
+    /// has that notice and `usage`.
     pub(super) fn attempt(
         &self,
         id: &SubscriptionId,

@@ -51,8 +51,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30 * 60);
 #[derive(Clone)]
 struct Context {
     service: Arc<SubscriptionService>,
-    /// The ids of the recipients for which an action is due, such as sending a mail. The queue
-    /// holds each recipient at most once.
+    /// The recipients for which a step is due, such as sending a mail. Each is queued at most once.
     deliveries: Queue<ContentId>,
 }
 
@@ -211,12 +210,11 @@ impl Reminders<'_> {
         Ok(limits)
     }
 
-    /// Performs the action that is due for the recipient `id`: sends a mail, updates which
-    /// reminders it has had, or removes it. Returns `true` if the recipient's row changed and so
-    /// needs a backup.
+    /// Takes the step that is due for the recipient `id`: sends a mail, updates which reminders it
+    /// has had, or removes it. Returns `true` if the recipient's row changed and so needs a backup.
     ///
     /// # Errors
-    /// If the database, the bucket or the SMTP server fails. The action stays due.
+    /// If the database, the bucket or the SMTP server fails. The step stays due.
     pub async fn remind(&self, id: ContentId) -> Result<bool, Error> {
         let row = self.store.recipient(&id).await?;
         let (Some(mailer), Some(sealed)) = (self.mailer, row.map(|row| row.sealed)) else {
@@ -225,7 +223,8 @@ impl Reminders<'_> {
         let recipient = Recipient::open(&id, &sealed, self.secret)
             .ok_or("a reminder address in the database is damaged or has a newer format")?;
 
-        // A deferred subscription's notices may be outdated.
+        // Send nothing until the subscription's backup is merged, because its notices may be
+        // outdated.
         if self
             .store
             .is_subscription_deferred(&recipient.subscription)
@@ -307,7 +306,8 @@ impl Reminders<'_> {
         Ok(true)
     }
 
-    /// Returns the actions that a recipient with `progress` must be told of, with their addresses.
+    /// Returns the cancellations and new addresses that a recipient with `progress` must be told
+    /// of. Each comes with the address that caused it.
     async fn new_actions(
         &self,
         progress: &Progress,
@@ -352,7 +352,7 @@ impl Reminders<'_> {
                 let own = self.ledgers.with_ledger(id, own, now).await?;
                 let mut amount = Box::pin(self.standings.of(&own, now)).await?.amount_due;
                 if amount.is_none() {
-                    // The notice can take effect shortly before the space goes offline.
+                    // The space may still be online, so quote what it will need once it is offline.
                     let quote = self.offline.quote_own_payment(space, stated.notice, now);
                     amount = quote.await?;
                 }

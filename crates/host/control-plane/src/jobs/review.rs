@@ -103,7 +103,8 @@ impl SubscriptionService {
                 return deferred.into_result().map(|()| true);
             }
 
-            // The leader may have requested these reviews for a price that it has just stored.
+            // Read the price again, because the leader may have requested these reviews for a new
+            // one.
             self.refresh_policy().await?;
             let clocks = self.time().read_clocks().await?;
             let reviews = stream::iter(due).map(|due| {

@@ -85,7 +85,7 @@ impl SubscriptionService {
             return Err(error.into());
         }
 
-        // The pass has logged each failure, and the next scrub reads the records again.
+        // Forget the failed records. Each was logged, and the next scrub reads them again.
         state.pass.take_failed_records();
         let failed = state.pass.total(|counts| counts.failed);
         self.report_failed_checks(failed - failed_before);

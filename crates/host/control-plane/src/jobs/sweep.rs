@@ -232,7 +232,7 @@ impl Sweep<'_> {
         pending: &PendingPayments,
         report: &mut SweepReport,
     ) -> Result<(), Error> {
-        // The reviews of a deferred subscription do not withdraw its outdated notices.
+        // Skip a subscription whose backup is not merged yet, because its notices may be outdated.
         if self.store.is_subscription_deferred(id).await? {
             report.held_back = true;
             return Ok(());
@@ -289,7 +289,7 @@ impl Sweep<'_> {
         let is_lapsed = subscription.state(&self.policy.get(), clocks.passed()) == State::Lapsed;
         let is_expired = reviewed.expires_at.is_some_and(|at| at <= clocks.passed());
 
-        // A subscription outlives its data while it has a monthly payment that is not cancelled.
+        // Keep the row while a monthly payment still runs, so that the host can cancel it later.
         let mut running = Vec::new();
         if is_expired || is_idle || has_ended {
             running = self.payments.cancel_all_renewals(subscription).await?;

@@ -23,7 +23,7 @@ pub(super) fn spawn(runner: &Runner, service: &Arc<SubscriptionService>) {
     }
     let interval = SCAN_INTERVAL.min(service.review_interval);
     let job = |name| Job::new(name).backoff(interval, MAX_RETRY_DELAY);
-    // Each read has its own job, so that new payments never wait for the second read.
+    // The chain is read twice (see `billing::wallet`). With two jobs, the first read never waits.
     for (name, read) in [
         ("wallet_scan", ChainRead::First),
         ("wallet_second_read", ChainRead::Second),

@@ -33,8 +33,8 @@ pub(crate) enum Purpose {
     Links,
 }
 
-/// The subscriptions that share a daily total. Anyone can make up a subscription, and must not use
-/// up the mails of those that have data or pay.
+/// Each of these groups has its own daily limit on mails. Anyone can make up a subscription id, and
+/// requests for such ids must not block the mails of real subscribers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Audience {
     Unknown,
@@ -83,8 +83,8 @@ impl MailRequest {
         reject_if_throttled(self.charge(name, per_day).await?)
     }
 
-    /// Sends `email` within the limits of its mailbox, and then within the total of `audience`, if
-    /// that is given. Success does not reveal whether the mailbox exists or has had other mails.
+    /// Sends `email`, unless its mailbox or `audience` has reached a daily limit. The result does
+    /// not reveal whether the mailbox exists or has had other mails.
     pub(super) async fn send(
         &self,
         email: Email,

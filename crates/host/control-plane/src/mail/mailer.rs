@@ -27,7 +27,7 @@ use crate::wording::{FormatNumber, name_spaces, name_subscription, short_id};
 /// How many spaces a mail about the quota names.
 const LARGEST_SPACES: usize = 3;
 
-/// The SMTP connections that one process opens at a time for confirmations, and for links.
+/// The most SMTP connections of one process for confirmations. Mails with links have as many.
 const MAX_SESSIONS: usize = 8;
 
 /// An SMTP server, and the host's name and address as mails show them.
@@ -78,7 +78,8 @@ struct ReminderBody<'a> {
 /// Everything that a reminder states.
 pub(crate) struct ReminderContent<'a> {
     pub(crate) reminder: Reminder,
-    /// The new actions, each with its address unless that has been removed.
+    /// The cancellations and new addresses to report, each with the address that caused it, if
+    /// known.
     pub(crate) actions: Vec<(Action, Option<EmailAddress>)>,
     /// The paragraph about a rise in price, if the mail announces one.
     pub(crate) rise: Option<String>,

@@ -16,7 +16,7 @@ use crate::links::{page_token, seal_request};
 
 const LINKS_PER_MAIL: usize = 10;
 
-/// How many of an address's subscriptions are considered. Each one needed a confirmation.
+/// The most subscriptions that are read for one address.
 const MAX_SUBSCRIPTIONS: usize = 5_000;
 
 /// How long a mail may wait for its turn and for the SMTP server.

@@ -1,5 +1,5 @@
-//! The page to which a payer returns from a checkout. Anyone who was given the checkout page gets
-//! here, so the page describes only the payment, and what the same link shows on the payment page.
+//! The page to which a payer returns from a checkout. The payer may be a stranger, so the page
+//! reveals only the payment and what the payer could already see on the payment page.
 
 use askama::Template;
 use axum::extract::Query;
@@ -91,8 +91,8 @@ impl Pages {
             Some(CheckoutOutcome::Paid(transfer)) => transfer,
             Some(CheckoutOutcome::Pending(None)) => return Ok(Outcome::Pending),
             Some(CheckoutOutcome::Pending(Some(payee))) => {
-                // Only a webhook reports a debit that failed before its charge, such as for want of a
-                // verified bank account.
+                // Ask the subscription too: only a webhook reports a debit that failed before
+                // Stripe tried to charge it, such as from an unverified bank account.
                 let payee = service.store.subscription(&payee).await?;
                 let has_failed = payee.is_some_and(|payee| payee.lifecycle.has_debit_failed(id));
                 return Ok(if has_failed {
@@ -119,7 +119,7 @@ impl Pages {
             return Ok(Outcome::Reversed(amount));
         }
         if applied.is_err() {
-            // The webhook or the next reconciliation credits it.
+            // The webhook or the next reconciliation credits the payment.
             return Ok(Outcome::Pending);
         }
 
@@ -142,8 +142,8 @@ impl Pages {
         })
     }
 
-    /// Asks for the amount that `payee` still needs, if the holder of `link` may know it. A space's
-    /// amount is in its public status.
+    /// Returns a sentence with the amount that `payee` still needs, if the holder of `link` may
+    /// know that amount. A space's amount is in its public status.
     async fn remaining_amount(
         &self,
         payee: &Subscription,

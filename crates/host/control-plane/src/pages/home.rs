@@ -29,7 +29,7 @@ pub struct Site {
     pub settings: Settings,
     /// The allowlist, prices and free tier in this process's settings.
     pub policy: Policy,
-    /// What the whole host has decided.
+    /// The price and the admission rule in force, which take precedence over `policy`.
     pub in_force: SharedPolicy,
     /// Whether subscribers can pay in their app.
     pub takes_payments: bool,

@@ -1,8 +1,8 @@
-//! Finds the subscription that a link to the payment page names, and what its holder may learn.
+//! Finds the subscription that a link to the payment page names, and what the visitor may learn.
 //!
 //! A link in an email carries an encrypted token with the subscription's id. A client that the host
 //! has refused access to a space passes that space's id instead. A space id works only while a
-//! member's lapsed subscription, or the space's own, retains the space.
+//! lapsed subscription retains the space. That must be a member's subscription, or the space's own.
 
 use minca_hosting::retention::Cause;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
@@ -28,7 +28,7 @@ pub(super) enum NoPayee {
     Deleted(u64),
     /// Only the holder of a mail's token is told this.
     Suspended,
-    /// The one answer for a space that is paid, suspended or unknown.
+    /// The space is paid, suspended or unknown. A stranger must not learn which.
     Space,
     /// Likewise for a subscription.
     Subscription,
@@ -162,7 +162,7 @@ impl Pages {
         now: u64,
     ) -> Result<bool, StoreError> {
         if matches!(id, SubscriptionId::Space(_)) {
-            // A self-funded space's public status already has both (08 §7).
+            // A self-funded space's public status already has its balance and size (08 §7).
             return Ok(true);
         }
         let service = &*self.service;

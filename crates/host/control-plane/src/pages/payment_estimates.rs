@@ -47,7 +47,7 @@ impl Pages {
         if terms.is_none_or(|terms| terms.monthly_rate > Money::ZERO) {
             let mut previous_date = None;
             for (amount, forecast) in amounts.iter().zip(forecasts) {
-                // The paid-until date is capped, so a larger amount may have nothing to add.
+                // The paid-until date is capped. Stop once a larger amount gives the same date.
                 let date = forecast.map(|forecast| forecast.paid_until);
                 if date.is_some() && date == previous_date {
                     break;

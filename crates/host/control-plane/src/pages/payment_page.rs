@@ -1,7 +1,7 @@
 //! The page on which someone without a device pays for a subscription (08 §18).
 //!
 //! Everyone sees the prices, and the dates and the amount that a payment concerns. An account's
-//! balance, size and other spaces need the second token of a mail (see `payment_link`).
+//! balance, size and other spaces need the token `v` from a mail (see `links`).
 
 use askama::Template;
 use axum::Form;
@@ -46,11 +46,11 @@ struct PaymentPage<'a> {
     beneficiary: Beneficiary,
     /// The subscription's standing, with only the notices that the visitor may see.
     standing: Standing,
-    /// Those notices in words, or only their dates if the visitor may see no more.
+    /// Those notices in words. A visitor without the token `v` gets only their dates.
     notices: Vec<String>,
     /// The chosen amount, if it is less than the amount that is due.
     low_amount: Option<Money>,
-    /// The payment that also brings back spaces that are new to the account.
+    /// The larger payment that also brings back offline spaces which the account never hosted.
     offer: Option<Money>,
     /// The query that leads to this page's form.
     query: String,
@@ -209,7 +209,7 @@ impl Pages {
             examples = prices.examples(chosen.unwrap_or(minimum));
         }
 
-        // A whole debt would reveal the balance.
+        // Do not suggest the amount of the debt to a stranger, because it reveals the balance.
         let public_amount = standing.amount_due.unwrap_or(minimum);
         let suggested = if payee.may_see_details {
             smallest

@@ -71,7 +71,7 @@ enum Page {
     Full,
     Invalid,
     InvalidStop,
-    /// The address is unknown if it is not confirmed, or already removed.
+    /// The address is `None` if it is not confirmed, or is already removed.
     Stop(Option<EmailAddress>),
     Stopped,
     Unavailable,
@@ -137,7 +137,8 @@ async fn confirm(
     Ok(
         match service.store.add_recipient(&row, RECIPIENT_LIMITS).await? {
             Enrollment::Listed(listed) => {
-                // The reminder job would do this too, but the address could be gone by then.
+                // Announce the address now, or its owner could remove it before the job tells the
+                // others.
                 if has_others && listed == id {
                     let now = (service.clock)();
                     service

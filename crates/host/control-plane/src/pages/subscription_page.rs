@@ -125,7 +125,7 @@ impl Pages {
         };
 
         let is_account = matches!(subscription.id, SubscriptionId::Account(_));
-        // Anyone can get a space's reminders, and is not told of its suspension.
+        // Hide a space's suspension, because anyone can confirm an address for a space.
         if !is_account && subscription.lifecycle.is_on_hold() {
             let message = "the host cannot show this subscription, so please contact its operator";
             return Err(ApiError::new(StatusCode::NOT_FOUND, message));

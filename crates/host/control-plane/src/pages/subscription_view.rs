@@ -168,7 +168,7 @@ impl SubscriptionPage<'_> {
     }
 }
 
-/// Says what this subscription does for a space. Another subscriber may host it too.
+/// Labels a space. "Not hosted" refers to this subscription: another one may host the space.
 fn describe_space(passed: &RequestedSpace, standing: &Standing, now: u64) -> &'static str {
     match passed.state {
         _ if standing.deleted_spaces.contains(&passed.space) => "Deleted",

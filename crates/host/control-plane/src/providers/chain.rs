@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The waits before a request is repeated at a node that limits its rate. They end before `doctor`
-/// gives up.
+/// The delays between retries at a node that limits its rate. Their sum is below `doctor`'s
+/// timeout.
 const RATE_LIMIT_BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
     .with_min_delay(Duration::from_millis(200))
     .with_max_delay(Duration::from_secs(2))
@@ -38,11 +38,11 @@ const RATE_LIMIT_TEXTS: [&str; 4] = [
 /// costs.
 const MIN_AMOUNT: Money = Money::from_cents(1);
 
-/// A transfer of less than this is *small*.
+/// A *small* transfer is less than this. It raises no alert, and the first read may postpone it.
 pub(crate) const SMALL_AMOUNT: Money = Money::from_cents(100);
 
-/// A node may cut off a list of this many logs without an error.
-const CROWD_LOGS: usize = 1_000;
+/// A list of this many logs may be incomplete, because some nodes cut it off without an error.
+const TRUNCATED_LOGS: usize = 1_000;
 
 /// The limit on the size of a response. The logs of a full block fit.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
@@ -56,7 +56,7 @@ const MIN_KEY_LENGTH: usize = 8;
 /// The first topic of the ERC-20 event `Transfer(address,address,uint256)`.
 const TRANSFER_TOPIC: &str = "0xddf252ad1be2c89b69c2b068fc378daa952ba7f163c4a11628f55a4df523b3ef";
 
-/// No transfer has this receiver, because the topic of an address starts with zeros.
+/// Requests an empty list of logs: the topic of every real address starts with zeros.
 const UNUSED_TOPIC: Hash = Hash([0xff; 32]);
 
 /// The selectors of the ERC-20 functions `decimals()` and `symbol()`.
@@ -250,8 +250,7 @@ impl Chain {
         Ok(block)
     }
 
-    /// Returns `None` if the node twice fails to return a block below its safe block, which it may
-    /// have discarded.
+    /// Returns the block `number`, or `None` if two requests fail, as for a discarded block.
     pub(crate) async fn retained_block(&self, number: u64) -> Result<Option<Block>, ChainError> {
         for _ in 0..2 {
             match self.block(number).await {
@@ -263,8 +262,8 @@ impl Chain {
     }
 
     /// Returns the last block up to `head` that is older than `time`, or else the chain's first
-    /// block, with `true`. If the node has discarded that block, returns the oldest block that the
-    /// node has, with `false`.
+    /// block. The flag is false if the node has discarded that block, and the result is then the
+    /// node's oldest.
     pub(crate) async fn last_block_before(
         &self,
         time: u64,
@@ -297,8 +296,8 @@ impl Chain {
     }
 
     /// Returns the transfers in `blocks` that brought at least a cent to `receiver` from another
-    /// address. Only the first `max_small` of those under a dollar are among them. Only the listing
-    /// of a single block can be incomplete.
+    /// address. Omits the small transfers after the first `max_small`. Only the listing of a single
+    /// block can be incomplete.
     ///
     /// # Errors
     /// The node failed, or returned a log that was not asked for or is not on its chain.
@@ -357,9 +356,8 @@ impl Chain {
         })
     }
 
-    /// Whether the node answers a request for the logs of the block `number` that no transfer
-    /// matches. If so, the node has the block, and can have refused the transfers to `receiver`
-    /// only because of their number.
+    /// Whether the node still has the logs of the block `number`. This tells a discarded block from
+    /// one with too many transfers, because it asks for a list that is always empty.
     pub(crate) async fn retains_logs(
         &self,
         receiver: Receiver,
@@ -390,9 +388,9 @@ impl Chain {
         self.call("eth_getLogs", json!([filter])).await
     }
 
-    /// Returns the logs of the transfers to `receiver`. A crowd of them is refused unless it is in
-    /// a single block, whose receipts then replace the node's answer: no limit on logs applies to
-    /// receipts.
+    /// Returns the logs of the transfers to `receiver`. If the node's list may be incomplete, a
+    /// request for several blocks fails, so that the caller asks for fewer. For a single block,
+    /// this reads the receipts instead, which no node cuts off.
     async fn logs(
         &self,
         receiver: Receiver,
@@ -403,8 +401,8 @@ impl Chain {
         let answer = self.request_logs(receiver.token, to, blocks).await;
         let listing = |items, is_complete| Listing { items, is_complete };
         let known = match &answer {
-            Ok(logs) if logs.len() >= CROWD_LOGS => logs.len(),
-            Err(ChainError::Failed(..)) => CROWD_LOGS,
+            Ok(logs) if logs.len() >= TRUNCATED_LOGS => logs.len(),
+            Err(ChainError::Failed(..)) => TRUNCATED_LOGS,
             _ => return Ok(listing(answer?, true)),
         };
 
@@ -416,10 +414,9 @@ impl Chain {
 
         match self.receipt_logs(receiver, *blocks.start()).await {
             Ok(logs) if logs.len() >= known => return Ok(listing(logs, true)),
-            // Without the crowd the receipts prove nothing, because the node may have discarded
-            // them.
+            // The receipts have fewer logs than expected, so the node may have discarded them.
             Ok(_) => {}
-            // A provider may deny or limit only this method, so its failure must not stop the scan.
+            // Some providers deny only `eth_getBlockReceipts`, which must not stop the scan.
             Err(error) => tracing::warn!(%error, "cannot read the receipts of a block"),
         }
         Ok(listing(answer?, false))
@@ -467,7 +464,7 @@ impl Chain {
             )
         };
         let result = match send.retry(RATE_LIMIT_BACKOFF).when(is_temporary).await {
-            // A proxy also answers like this if a request is too much for the node.
+            // A proxy also answers 502 to 504 if the request is too large, so try a smaller one.
             Err(ChainError::Overloaded(method, cause)) => {
                 return Err(ChainError::Failed(method, cause));
             }

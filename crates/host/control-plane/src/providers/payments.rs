@@ -46,10 +46,10 @@ pub trait PaymentProvider: Debug + Send + Sync {
         now: u64,
     ) -> Result<Option<CheckoutOutcome>, ProviderError>;
 
-    /// Lists the provider's records for `host`. They comprise the settled payments that were
-    /// started at or after `since`, their refunds and disputes, all monthly payments, and the
-    /// payments that are under way at `now`. Both times are in seconds since 1970. A refund or
-    /// dispute that `ledgers` has is only counted.
+    /// Lists the provider's records for `host`: the settled payments that were started at or after
+    /// `since`, their refunds and disputes, all monthly payments, and the payments that are under
+    /// way at `now`. Both times are in seconds since 1970. A refund or dispute that `ledgers` has
+    /// only adds to [`Records::known`].
     async fn records(
         &self,
         host: Did,
@@ -126,7 +126,7 @@ impl LedgerIndex for Store {
 /// How a checkout has ended.
 #[derive(Clone, Debug)]
 pub enum CheckoutOutcome {
-    /// The money has arrived. The transfer also has the payment's refunds and disputes.
+    /// The money has arrived. The postings include the payment's refunds and disputes.
     Paid(Transfer),
     /// The payer has started a slow payment, such as a bank debit, for this subscription.
     Pending(Option<SubscriptionId>),
@@ -145,13 +145,13 @@ pub struct Records {
     /// The payments, followed by the refunds and disputes. Each list from the provider is ordered
     /// oldest first.
     pub transfers: Vec<Transfer>,
-    /// The recent single payments that have not settled.
+    /// The recent one-off payments that have not settled, such as bank debits.
     pub debits: Vec<(SubscriptionId, DebitState, Debit)>,
     /// The number of refunds and disputes that `transfers` omits, because the ledgers have them.
     pub known: u64,
     /// The monthly payments that have not ended, oldest first.
     pub renewals: BTreeMap<SubscriptionId, Vec<Renewal>>,
-    /// The number of those for which the provider computes no tax.
+    /// The number of `renewals` for which the provider computes no tax.
     pub untaxed_renewals: u64,
     /// The subscriptions with a payment that is under way, or whose dispute is undecided.
     pub attempts: PaymentAttempts,
@@ -221,7 +221,8 @@ pub struct Webhook<'a> {
     pub now: u64,
 }
 
-/// Money that moved into or out of one balance, or a change to its monthly payment.
+/// The provider's report of money that moved into or out of one balance, or of a change to its
+/// monthly payment. A transfer on the chain is a `TokenTransfer` instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transfer {
     /// The subscription whose balance or monthly payment has changed.

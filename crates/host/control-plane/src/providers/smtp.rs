@@ -239,8 +239,9 @@ impl SmtpClient {
         Ok(Session { connection, sender })
     }
 
-    /// Goes as far as naming a recipient in another domain, and sends nothing. Returns false if the
-    /// server rejects that recipient only because it does not exist.
+    /// Names a made-up recipient in another domain, and sends nothing. Returns false if the server
+    /// says that the recipient does not exist, which leaves open whether it would deliver other
+    /// mail.
     ///
     /// # Errors
     /// The server cannot be used, or would refuse the host's mails.
@@ -254,8 +255,8 @@ impl SmtpClient {
             let Err(error) = answer else {
                 return Ok(true);
             };
-            // Postfix reports a domain without a mail server with the first two codes, and Exchange
-            // refuses a reserved domain with the third.
+            // These codes also mean that the recipient does not exist. Postfix uses the first two
+            // for a domain without a mail server, and Exchange the third for a reserved domain.
             let has_no_server =
                 |text| matches!(enhanced_code(text), Some("4.1.2" | "5.1.10" | "5.1.4"));
             match &reply(&error) {

@@ -100,7 +100,7 @@ pub(crate) fn name_subscription(id: &SubscriptionId) -> String {
     }
 }
 
-/// Returns a space and a sentence that names the `spaces` of a notice, or nothing if it has none.
+/// Returns a sentence, with a leading blank, that names the `spaces` of a notice, if it has any.
 pub(crate) fn name_spaces(spaces: &[ContentId]) -> String {
     let ids: Vec<String> = spaces.iter().map(short_id).collect();
     if ids.is_empty() {

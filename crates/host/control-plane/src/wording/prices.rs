@@ -62,7 +62,7 @@ impl PriceList {
         }
     }
 
-    /// States the price, with the free allowance or the minimum size, and any announced rise.
+    /// States the price, with the free storage or the minimum size, and any announced rise.
     pub(crate) fn summary(&self) -> String {
         let condition = match (self.payer, self.tariff.free_account_bytes) {
             (Payer::Space, _) => {
@@ -124,8 +124,7 @@ impl PriceList {
     }
 }
 
-/// Describes how long a balance lasts, such as `about 3 months`. A balance reports at most ten
-/// years.
+/// Describes how long a balance lasts, such as `about 3 months`. Paid time is capped at ten years.
 pub(crate) fn describe_paid_time(seconds: u64) -> String {
     let (length, unit) = if seconds < DAY_SECONDS {
         return "less than a day".to_owned();

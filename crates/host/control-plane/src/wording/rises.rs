@@ -8,7 +8,7 @@ use minca_hosting::subscription::SubscriptionId;
 
 use super::{FormatMoney, FormatNumber};
 
-/// What staff are told while approval waits for admissions.
+/// Tells staff that the host cannot become private until its paying accounts are admitted.
 pub const APPROVAL_DELAYED: &str = "The host still admits every account, because `hosting.approval` \
     and `hosting.accounts` wait until the paying accounts are admitted: run `holdfast admin allow \
     --paying`.";
@@ -44,7 +44,7 @@ pub(crate) fn describe_own_rise(
         return general;
     }
 
-    // Small amounts must not look the same.
+    // Show more decimals if the two amounts differ by less than a cent.
     let decimals = if (new - old).cents() > 0 { 2 } else { 6 };
     format!(
         "{general} With {} stored, 30 days then cost {} instead of {}. Until that day, the \

@@ -32,8 +32,8 @@ impl Invoices<'_> {
         }
     }
 
-    /// Returns a recent invoice for the same request, if there is one. Sharing it keeps the
-    /// requests for one subscription from using up the amounts.
+    /// Returns a recent invoice for the same request, if there is one, so that repeated requests
+    /// reserve only one amount.
     pub(crate) async fn find(
         &self,
         payee: Payee,
@@ -64,7 +64,7 @@ impl Invoices<'_> {
         }
     }
 
-    /// Reserves a free amount from `pool` that slightly exceeds `requested`.
+    /// Reserves an unused amount that slightly exceeds `requested`. `pool` limits its last digit.
     pub(crate) async fn open(
         &self,
         payee: Payee,

@@ -1,9 +1,11 @@
 //! Payments from a wallet (08 §18, decision 0050).
 //!
-//! - `invoices` reserves an amount for a subscription.
-//! - `scan` reads the chain in the leader, and `progress` tracks how far it has read.
-//! - `transfers` gives each transfer one payee, and credits that payee.
-//! - `records` stores the records of all three, in the database and the bucket.
+//! A transfer on the chain names no subscription, so each invoice reserves a unique amount at a
+//! *receiver*: a chain, a token and the host's address. The leader reads the chain twice. The
+//! *first read* credits new transfers, and the *second read* follows hours later, in case a node
+//! omitted some. Each read has a *cursor*, which only the database stores. A receiver's
+//! *checkpoint* is an earlier time that is also backed up, from which the reads start again after a
+//! restore.
 
 mod invoices;
 mod progress;

@@ -67,7 +67,8 @@ impl Position {
         self.receiver
     }
 
-    /// The revision that a valid cursor of `read` has.
+    /// The revision of the checkpoint or rescan that `read` starts from. A cursor with another is
+    /// stale.
     pub(super) fn revision(&self, read: ChainRead) -> u64 {
         match read {
             ChainRead::First => self.checkpoint.revision,
@@ -108,7 +109,7 @@ impl Position {
         self.rescan.is_some_and(|rescan| read_until <= rescan.since)
     }
 
-    /// The blocks that `read` has skipped. A rescan inherits them.
+    /// The blocks that `read` has skipped. A rescan starts with those that were skipped before it.
     pub(super) fn skipped_by(&self, read: ChainRead) -> Option<SkippedBlocks> {
         match (self.cursor(read), read) {
             (Some(cursor), _) => cursor.skipped,
@@ -209,9 +210,9 @@ impl ScanProgress<'_> {
         Ok(self.positions().await?.iter().map(read_until).max())
     }
 
-    /// Returns the subscriptions that may have a wallet payment which their ledgers lack, each with
-    /// the earliest time of such a payment, in seconds since 1970. The time is 0 if the money has
-    /// arrived.
+    /// Returns the subscriptions that may have an uncredited wallet payment, each with the earliest
+    /// time of such a payment, in seconds since 1970. For a transfer that the host has already
+    /// seen, the time is 0, which precedes every deletion date.
     pub(crate) async fn unread_payments(
         &self,
     ) -> Result<BTreeMap<SubscriptionId, u64>, StoreError> {
@@ -279,7 +280,7 @@ impl ScanProgress<'_> {
         }
 
         let now = self.time.system_time().await?;
-        // Invoices without a checkpoint mean that the bucket has lost the checkpoint.
+        // Start at the oldest invoice, if there is one: the checkpoint was then lost.
         let first_use = self
             .store
             .oldest_invoice_time(&receiver)
@@ -332,7 +333,8 @@ impl ScanProgress<'_> {
     ) -> Result<(), WalletError> {
         let receiver = position.receiver;
         let now = self.time.system_time().await?;
-        // Neither clock alone may free an amount or let a deletion proceed.
+        // Take the earlier of the chain's time and the host's, so one fast clock allows no
+        // deletion.
         cursor.read_until = safe.timestamp.min(now);
         cursor.skipped = (cursor.skipped).filter(|blocks| position.awaits_second_read(blocks));
 
@@ -346,7 +348,7 @@ impl ScanProgress<'_> {
         if is_old || is_from_wrong_clock {
             let content = WalletContent::Checkpoint { receiver, time };
             let stored = self.records.revise(&position.checkpoint, content).await?;
-            // If another process has moved the checkpoint meanwhile, the cursor stays invalid.
+            // If another process has moved the checkpoint, the next read starts again from there.
             if stored.content == content {
                 cursor.checkpoint_revision = stored.revision;
             }
@@ -372,8 +374,8 @@ impl ScanProgress<'_> {
             ..*position
         };
         let mut kept_seconds = Invoice::RESERVED_SECONDS;
-        // An invoice keeps its payer's data for as long as a transfer that is close to it is
-        // unmatched.
+        // Keep invoices longer while a transfer is unmatched. An invoice with a similar amount
+        // names the likely payer, whose deletion then waits.
         if self.store.count_unmatched_transfers(ALERT_AMOUNT).await? > 0 {
             kept_seconds += MAX_PAYMENT_WAIT_DAYS * units::DAY;
         }

@@ -5,9 +5,8 @@ use store::{BackupState, RecordKey, Store, WalletContent, WalletKey, WalletRecor
 use super::WalletError;
 use crate::billing::{RecordBackups, SubscriptionService};
 
-/// The wallet records. Each write returns the record as it stands once the bucket has it. That
-/// record differs from the written one if another process or the bucket was ahead, so callers must
-/// act on it.
+/// The wallet records. Each write waits for the backup, and returns the stored record. Callers must
+/// use that record, because another process or the bucket may have had a newer one.
 pub(super) struct DurableRecords<'a> {
     store: &'a Store,
     backups: RecordBackups<'a>,

@@ -28,9 +28,9 @@ const SECOND_READ_STEP_SECONDS: u64 = 15 * 60;
 /// read. Anyone can send many of them, and each takes several requests to the bucket.
 const MAX_SMALL_TRANSFERS: usize = 20;
 
-/// A read that has skipped `n` consecutive discarded blocks skips `n / SKIP_GROWTH` more at once.
-/// It thus passes days of history, and overtakes a node that keeps discarding. A crowded block
-/// never counts, because anyone can make one.
+/// After skipping `n` consecutive discarded blocks, a read skips `n / SKIP_GROWTH` at once, so it
+/// gets past days of them quickly. A block with too many transfers resets `n`, because anyone can
+/// make one.
 const SKIP_GROWTH: u64 = 8;
 
 /// Finds and credits wallet payments. Several scans may run at once, and a scan may stop at any
@@ -59,7 +59,7 @@ impl ChainScan<'_> {
     /// # Errors
     /// The node, the database or the bucket failed. The next call continues where this one stopped.
     pub async fn run(&self, read: ChainRead) -> Result<(), WalletError> {
-        // The database may be older than the bucket, and the host restarts once it can tell.
+        // Credit nothing while the database may be older than the bucket.
         if self.store.detector().is_unverified() {
             return Ok(());
         }
@@ -72,8 +72,8 @@ impl ChainScan<'_> {
 
     async fn read_all(&self, read: ChainRead) -> Result<(), WalletError> {
         let current = self.chain.receiver();
-        // This comes first, so that a node which is unreachable at the first start hides no
-        // transfer.
+        // Store the checkpoint before asking the node, so that the scan starts at today's time even
+        // if the node is unreachable for days.
         self.progress.ensure_checkpoint(current).await?;
         let mut result = Ok(());
         for position in self.progress.positions().await? {
@@ -117,13 +117,13 @@ impl ChainScan<'_> {
 
         let safe = self.chain.safe_block().await?;
         if safe.timestamp < first_until {
-            // This node is behind the one that answered before.
+            // This node lags behind the one that served the first read, so try again later.
             return Ok(());
         }
 
         let (last, _) = self.chain.last_block_before(until, safe).await?;
-        // An operator may be looking for a recent payment. The cursor then returns, so the delay
-        // still holds.
+        // A rescan reads up to the safe block, because the operator may seek a recent payment. The
+        // cursor still goes to `last`, so the recent blocks are read again after the usual delay.
         let end = if position.is_rescanning() { safe } else { last };
         if let Some(cursor) = Box::pin(self.advance(position, read, end, safe)).await? {
             let mut skipped = cursor.skipped;
@@ -238,9 +238,9 @@ impl ChainScan<'_> {
         Ok(Some(cursor))
     }
 
-    /// Records the transfers in `blocks`, and returns `false` if some may be missing.
-    /// The node refuses a single block only if it does so twice, and answers for the `safe` block
-    /// in between.
+    /// Records the transfers in `blocks`, and returns `false` if some may be missing. A single
+    /// block is given up only after two failures, between which the node answered for the `safe`
+    /// block.
     async fn read_blocks(
         &self,
         receiver: Receiver,
@@ -279,8 +279,8 @@ impl ChainScan<'_> {
         Ok(are_recorded && listing.is_complete)
     }
 
-    /// Checks the chain id and the token, and tells the front-ends whether the node contradicts
-    /// them.
+    /// Checks the chain id and the token. Stores a mismatch, so that front-ends open no more
+    /// invoices.
     async fn check_settings(&self, receiver: Receiver) -> Result<(), WalletError> {
         let checked = self.chain.check().await;
         let is_refuted = match checked {

@@ -125,8 +125,8 @@ impl Transfers<'_> {
         transfer: TokenTransfer,
         found: &[TokenTransfer],
     ) -> Result<(), WalletError> {
-        // A known transfer can return with another log index, so count the transfers that resemble
-        // it.
+        // A reorganisation or another node can renumber a known transfer. This one is new only if
+        // its transaction has more transfers of this amount than are recorded.
         let records = self.store.transfers_in(&transfer.transaction).await?;
         let recorded = records
             .iter()
@@ -180,7 +180,7 @@ impl Transfers<'_> {
             .await?;
         self.reviewer.review_now(id).await?;
         self.backups.back_up(id).await?;
-        // A rollback of the database may have removed the entry together with its pending backup.
+        // Check the entry again: a rollback may have removed it together with its pending backup.
         if !self.store.has_postings(id, &[transfer.posting()]).await? {
             return Err(WalletError::Conflict);
         }
@@ -193,7 +193,8 @@ impl Transfers<'_> {
         &self,
         transfer: &TokenTransfer,
     ) -> Result<Option<SubscriptionId>, StoreError> {
-        // The reference host's payments were imported with the second key.
+        // The payments that were imported from the reference host have the transaction as their
+        // key.
         for key in [transfer.posting().key, transfer.transaction.to_string()] {
             if let Some(id) = self.store.subscriptions_by_ledger_key(&key, 1).await?.pop() {
                 return Ok(Some(id));
@@ -203,7 +204,8 @@ impl Transfers<'_> {
     }
 
     async fn first_state(&self, transfer: &TokenTransfer) -> Result<TransferState, WalletError> {
-        // The bucket may have lost the record of a credited transfer.
+        // Ask the ledgers first, because the bucket may have lost the record of a credited
+        // transfer.
         if let Some(subscription) = self.ledger_with(transfer).await? {
             return Ok(TransferState::Credited(Payee {
                 subscription,
@@ -219,13 +221,13 @@ impl Transfers<'_> {
     async fn invoice_for(&self, transfer: &TokenTransfer) -> Result<Option<Invoice>, WalletError> {
         let key = WalletKey::Invoice(transfer.receiver, transfer.amount);
         match self.records.latest(key).await {
-            // An operator can assign this transfer, so one invoice must not stop the scan.
+            // A damaged invoice must not stop the scan. The operator can assign its transfer.
             Err(WalletError::Store(StoreError::Corrupt(_))) => Ok(None),
             record => Ok(record?.and_then(|record| record.content.as_invoice())),
         }
     }
 
-    /// Returns the payee that an invoice for the transfer's amount would have now.
+    /// Returns `id` as the payee of a transfer without an invoice, with today's quote.
     async fn payee_for(
         &self,
         id: SubscriptionId,

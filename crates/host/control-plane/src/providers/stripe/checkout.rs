@@ -83,7 +83,7 @@ impl Stripe {
 
         let mut transfer = payment.clone();
         for (reversal, object) in refunds.into_iter().chain(disputes) {
-            // The reconciliation reports a reversal that cannot be applied.
+            // Skip a reversal that cannot be applied. The reconciliation reports it.
             if let Ok(reversed) = reversal.append_to(payment.clone(), &object) {
                 transfer
                     .postings

@@ -311,8 +311,9 @@ fn period_end(renewal: &Value) -> Option<u64> {
     (item["current_period_end"].as_u64()).or(renewal["current_period_end"].as_u64())
 }
 
-/// Whether Stripe has given up on an invoice, or cannot finalize it, as for want of a tax location.
-/// It voids a first invoice whose bank debit fails. The monthly payment stays active in each case.
+/// Whether Stripe has given up on an invoice, or cannot finalize it, for example without a tax
+/// location. Stripe still calls the monthly payment active then, so only the invoice shows the
+/// failure.
 pub(super) fn has_failed(invoice: &Value) -> bool {
     match invoice["status"].as_str() {
         Some("uncollectible" | "void") => !is_skipped(invoice),
@@ -321,7 +322,7 @@ pub(super) fn has_failed(invoice: &Value) -> bool {
     }
 }
 
-/// Whether a pause has kept Stripe from collecting an invoice, in any of its three ways.
+/// Whether Stripe has left an invoice uncollected because its monthly payment is paused.
 fn is_skipped(invoice: &Value) -> bool {
     match invoice["status"].as_str() {
         Some("void") => invoice["billing_reason"] != "subscription_create",

@@ -42,8 +42,9 @@ const HOST_KEY: &str = "minca_host";
 /// of spaces that the subscription did not host before.
 const OFFER_KEY: &str = "minca_offer";
 
-/// The Stripe metadata key for when a monthly payment's checkout page was opened. The payment counts
-/// as started then, so that leaving or an erasure also ends one whose page is still open.
+/// The Stripe metadata key for when a monthly payment's checkout page was opened. The payment
+/// counts as started then. If the subscriber leaves and then pays on that page, the host cancels
+/// it.
 const OPENED_KEY: &str = "minca_opened";
 
 /// The timeout of a request to Stripe. It must be well below 15 s, because a client's `pay` request
@@ -245,7 +246,7 @@ impl PaymentProvider for Stripe {
         }
 
         if let Some(code) = &self.settings.tax_code {
-            // A restricted key may be unable to read the list of codes.
+            // Ignore other errors, because a restricted key may be unable to read the tax codes.
             let found = self.send(self.client.get(self.url(&format!("tax_codes/{code}"))));
             if found.await == Err(ProviderError::Missing) {
                 return Ok(TaxSetup::LacksTaxCode);

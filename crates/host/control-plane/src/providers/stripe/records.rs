@@ -107,7 +107,8 @@ impl Stripe {
             .map(|dispute| (dispute, Reversal::of_dispute(dispute)));
         let reversals = refunds.chain(disputes);
         let reversals = reversals.filter_map(|(object, reversal)| Some((object, reversal?)));
-        // A comparison of all records trusts no earlier one.
+        // A full reconciliation looks up even the reversals that an earlier one found to be
+        // foreign.
         if since == 0 {
             self.foreign_reversals.lock().clear();
         }
@@ -169,7 +170,7 @@ impl Stripe {
                 charge["status"] == "failed",
             ))
         };
-        // A later charge replaces an earlier one.
+        // The list is oldest first, so the map keeps each payment's latest charge.
         let has_failed: HashMap<String, bool> = self
             .list("charges", since, None, read)
             .await?
