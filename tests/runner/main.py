@@ -142,10 +142,13 @@ def run_group(name, arguments):
     # Each test runs in its own crate's folder.
     environment |= {variable: os.path.abspath(environment[variable]) for variable in group.get("variables", {})}
     skipped = [test for test in tests if test.name.endswith("_as_root") and not is_privileged()]
-    tests = [test for test in tests if test not in skipped]
+    left_out = membership.left_out(tests, group, environment)
+    tests = [test for test in tests if test not in skipped + left_out]
     commands = group.get("setup", []) + ([] if arguments.only else group.get("commands", []))
 
     failures = ["every selected test needs root"] if skipped and not tests else []
+    if left_out and not tests:
+        failures.append("no selected test can run")
     for command in commands:
         print(f"\n-- {command}")
         started = time.monotonic()
@@ -160,6 +163,9 @@ def run_group(name, arguments):
 
     counts = {"tests": tests, "tests on Postgres 18": repeated, "commands": commands, "skipped without root": skipped}
     details = [f"{noun}: {len(items)}" for noun, items in counts.items() if items]
+    if left_out:
+        prefix, variables = group["optional"]["tests"], " and ".join(group["optional"]["variables"])
+        details.append(f"NOT RUN without {variables}: {len(left_out)} in {prefix}")
     return not failures, "; ".join(details + [f"failed: {failure}" for failure in failures])
 
 

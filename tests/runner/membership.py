@@ -80,6 +80,14 @@ def assign(tests, groups):
     return members, errors
 
 
+def left_out(tests, group, environment):
+    """Returns those of a group's optional tests that cannot run, because none of their variables is set."""
+    optional = group.get("optional")
+    if not optional or any(environment.get(variable) for variable in optional["variables"]):
+        return []
+    return [test for test in tests if test.path.startswith(optional["tests"])]
+
+
 def unlisted_scripts(scripts, groups, manual):
     """Returns an error for each script that is neither in a group's commands nor in `manual`."""
     words = {word for group in groups.values() for line in group.get("commands", []) for word in line.split()}

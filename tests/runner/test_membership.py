@@ -2,7 +2,7 @@
 
 import unittest
 
-from membership import assign, grouped_tests, unlisted_scripts
+from membership import assign, grouped_tests, left_out, unlisted_scripts
 
 
 def suite(package, binary, **is_ignored):
@@ -62,6 +62,12 @@ class Membership(unittest.TestCase):
     def test_a_prefix_in_two_groups_is_an_error(self):
         errors = assigned(a=["store::"], b=["store::", "end_to_end::"])[1]
         self.assertEqual(errors, ["store:: is listed in both a and b"])
+
+    def test_optional_tests_are_left_out_only_without_all_their_variables(self):
+        group = {"optional": {"tests": "store::slow_r", "variables": ["A", "B"]}}
+        self.assertEqual([test.path for test in left_out(TESTS, group, {"A": ""})], ["store::slow_read"])
+        self.assertEqual(left_out(TESTS, group, {"B": "set"}), [])
+        self.assertEqual(left_out(TESTS, {}, {}), [])
 
     def test_scripts_need_a_group_unless_they_are_manual(self):
         groups = {"a": {"commands": ["X=1 tests/chart --quick"]}}

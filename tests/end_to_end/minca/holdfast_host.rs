@@ -1,4 +1,4 @@
-//! Holdfast as a scenario's host: one process or a cluster, free or paid.
+//! Holdfast as a scenario's host: one process or a cluster, free, private or paid.
 
 use std::net::SocketAddr;
 
@@ -10,7 +10,7 @@ use testkit::stripe_server::{SECRET_KEY, StripeServer, WEBHOOK_SECRET, deliver};
 
 use super::scenario;
 use crate::support::prometheus::{ACTIVE_ALERTS, Prometheus};
-use crate::support::{BINARY, RunningHost, scrape_metrics};
+use crate::support::{BINARY, RunningHost, expect_success, holdfast, scrape_metrics};
 
 /// The series that stay at zero while the host refuses, drops and stalls nothing.
 const TROUBLE: [&str; 10] = [
@@ -38,6 +38,8 @@ pub enum Store {
 #[derive(Clone, Copy)]
 pub enum Pricing {
     Free,
+    /// Free for the accounts that the operator admits.
+    Private,
     Paid,
 }
 
@@ -61,12 +63,13 @@ impl Host {
     pub async fn check(name: &str, store: Store, pricing: Pricing) {
         scenario::installation();
         let stripe = StripeServer::start().await;
+        stripe.serve_pages();
         let secrets = [SECRET_KEY, WEBHOOK_SECRET].map(|secret| {
             let file = NamedTempFile::new().unwrap();
             std::fs::write(&file, secret).unwrap();
             file
         });
-        let mut host = Host::define(store, flags(pricing, &stripe, &secrets));
+        let mut host = Host::define(store, |url| flags(pricing, url, &stripe, &secrets));
         host.start().await;
 
         let address = host.address();
@@ -87,6 +90,7 @@ impl Host {
                 host.kill();
             }
             "start" => host.start().await,
+            _ if let Some(account) = request.strip_prefix("allow ") => host.allow(account),
             _ => {
                 let checkout = request.strip_prefix("pay ").expect(request);
                 for event in stripe.complete(checkout).events {
@@ -109,10 +113,12 @@ impl Host {
         }
     }
 
-    fn define(store: Store, mut flags: Vec<String>) -> Host {
+    /// `flags` is given the host's public address.
+    fn define(store: Store, flags: impl FnOnce(&str) -> Vec<String>) -> Host {
         match store {
             Store::Sqlite => {
                 let port = reserve_port();
+                let mut flags = flags(&format!("http://{}", port.address()));
                 flags.push(format!("--listen={}", port.address()));
                 Host::Single {
                     process: None,
@@ -122,6 +128,7 @@ impl Host {
                 }
             }
             Store::Cluster => {
+                let flags = flags("https://host.example");
                 let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
                 let mut cluster = Box::new(Cluster::new(BINARY, &flags));
                 let roles = [Role::Front, Role::Worker, Role::Worker];
@@ -167,6 +174,13 @@ impl Host {
         }
     }
 
+    fn allow(&self, account: &str) {
+        let Host::Single { folder, .. } = self else {
+            panic!("only a single host has a data folder");
+        };
+        expect_success(holdfast(folder.path(), "admin allow").arg(account));
+    }
+
     fn metrics_addresses(&self) -> Vec<SocketAddr> {
         match self {
             Host::Single { process, .. } => vec![process.as_ref().unwrap().metrics_address],
@@ -198,21 +212,28 @@ impl Host {
     }
 }
 
-fn flags(pricing: Pricing, stripe: &StripeServer, secrets: &[NamedTempFile; 2]) -> Vec<String> {
+fn flags(
+    pricing: Pricing,
+    url: &str,
+    stripe: &StripeServer,
+    secrets: &[NamedTempFile; 2],
+) -> Vec<String> {
     let [key, webhook] = secrets.each_ref().map(|file| file.path().display());
     // Sockets are then parked and woken within a scenario.
     let mut flags = vec!["--space-idle-timeout=2s".to_owned()];
-    if let Pricing::Paid = pricing {
-        flags.extend([
+    match pricing {
+        Pricing::Free => {}
+        Pricing::Private => flags.push("--hosting-approval=true".to_owned()),
+        Pricing::Paid => flags.extend([
             "--hosting-enabled=true".to_owned(),
             "--hosting-free=false".to_owned(),
-            "--hosting-url=https://host.example".to_owned(),
+            format!("--hosting-url={url}"),
             "--billing-price-per-gb=0.10".to_owned(),
             "--free-tier-enabled=false".to_owned(),
             format!("--stripe-api-url={}", stripe.url()),
             format!("--stripe-secret-key-file={key}"),
             format!("--stripe-webhook-secret-file={webhook}"),
-        ]);
+        ]),
     }
     flags
 }

@@ -1,4 +1,4 @@
-//! Runs Minca's real library and host against this tree. The scenarios are in `tests/minca`.
+//! Runs Minca's real library, web app and host against this tree. The scenarios are in `tests/minca`.
 
 mod holdfast_host;
 mod reference_host;
@@ -45,6 +45,15 @@ mod sqlite {
             data_folders,
         ]
     );
+}
+
+/// These drive the web app and the account home in Chromium.
+mod web {
+    use super::{Host, Pricing, Store};
+
+    scenarios!(Store::Sqlite, Pricing::Free, [web_sharing]);
+    scenarios!(Store::Sqlite, Pricing::Paid, [web_paying]);
+    scenarios!(Store::Sqlite, Pricing::Private, [web_private_host]);
 }
 
 mod cluster {

@@ -31,6 +31,11 @@ export class Host {
     return request(`pay ${checkout}`);
   }
 
+  /** Runs `holdfast admin allow`. */
+  allow(account: string): Promise<void> {
+    return request(`allow ${account}`);
+  }
+
   /** Sends SIGKILL to every process of the host. */
   kill(): Promise<void> {
     return request("kill");
