@@ -10,6 +10,7 @@ mod closing_down;
 mod crashes;
 mod decisions;
 mod deletion;
+mod doubts;
 mod failed_checkouts;
 mod inbox;
 mod isolation;
