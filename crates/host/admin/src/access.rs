@@ -15,7 +15,7 @@ use axum::response::Response;
 use axum::routing::MethodRouter;
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
-use store::{Operator, RateLimit, Role};
+use store::{Operator, Purpose, RateLimit, Role};
 
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
@@ -141,9 +141,8 @@ where
 
 /// Middleware that checks the caller's role, and adds the [`Admin`] to the request.
 ///
-/// Also refuses requests that change data, except those below `/admin/cluster`, if this process has
-/// not reached the bucket since it started. Without the bucket, the process cannot tell whether its
-/// database is out of date.
+/// Also refuses requests that change data, except those below `/admin/cluster`, while the database
+/// is in doubt.
 async fn authorize(
     State(required): State<Role>,
     Extension(Caller(admin)): Extension<Caller>,
@@ -159,11 +158,8 @@ async fn authorize(
     }
     let is_change = required > Role::Viewer && !request.method().is_safe();
     let is_for_cluster = request.uri().path().starts_with("/admin/cluster");
-    if is_change && !is_for_cluster && admin.store.detector().is_unverified() {
-        return Err(AdminError::unavailable(
-            "this process has not reached the bucket since it started, so its database may be out \
-             of date and it accepts no changes: repair the bucket, or use another process",
-        ));
+    if is_change && !is_for_cluster {
+        admin.store.permit(Purpose::Change).await??;
     }
     request.extensions_mut().insert(admin);
     Ok(next.run(request).await)

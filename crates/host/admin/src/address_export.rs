@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use axum::extract::Query;
 use axum::response::Response;
 use axum::{BoxError, Extension};
 use control_plane::billing::SubscriptionService;
@@ -11,18 +12,21 @@ use minca_record::content_id::ContentId;
 use super::Admin;
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
-use super::usage_export::csv_download;
+use super::usage_export::{StaleQuery, csv_download};
 
 /// Streams one CSV row per confirmed reminder address, with its subscription.
 #[utoipa::path(
     post,
     path = "/admin/reminder-addresses.csv",
+    params(StaleQuery),
     responses((status = OK, body = String, content_type = "text/csv"), AdminError)
 )]
 pub(super) async fn export_reminder_addresses(
     Extension(admin): Extension<Arc<Admin>>,
+    Query(stale): Query<StaleQuery>,
 ) -> Result<Response, AdminError> {
     let service = Arc::clone(admin.service()?);
+    stale.check(&admin.store).await?;
     // No address leaves the host before the audit log has the request.
     admin
         .audited(AuditEvent::new("reminder-addresses"), async { Ok(()) })

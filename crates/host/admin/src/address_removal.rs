@@ -7,6 +7,7 @@ use axum::{Extension, Json};
 use control_plane::providers::smtp::parse_address;
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
+use store::Deletion;
 use utoipa::ToSchema;
 
 use super::Admin;
@@ -53,7 +54,7 @@ impl Admin {
     ) -> Result<AddressesView, AdminError> {
         let service = Arc::clone(self.service()?);
         let address = parse_address(address).map_err(AdminError::invalid)?;
-        self.ensure_restored().await?;
+        self.store.permit(Deletion::Erasure).await??;
 
         // The entry omits the address, because viewers read the log and it outlives an erasure.
         let event = AuditEvent::new("remove-address").target(id);

@@ -11,7 +11,7 @@ use minca_hosting::lifecycle::applicant_key;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use serde::{Deserialize, Serialize};
-use store::{Decision, DecisionContent, DecisionKey};
+use store::{Decision, DecisionContent, DecisionKey, Doubt};
 use unicode_normalization::UnicodeNormalization;
 use unicode_normalization::char::is_combining_mark;
 use utoipa::{IntoParams, ToSchema};
@@ -210,7 +210,8 @@ pub(super) async fn deny_account(
     admin.set_admission(account, Admission::Deny).await?;
 
     let store = &admin.store;
-    if store.is_restoring().await? && !store.subscriptions_of(&account).await?.is_empty() {
+    let is_restoring = store.restore_phases().await?.contains(&Doubt::Restoring);
+    if is_restoring && !store.subscriptions_of(&account).await?.is_empty() {
         return Err(AdminError::conflict(
             "the admission is withdrawn, but the account is served until the restore ends; \
              suspend the account to stop it sooner",

@@ -16,7 +16,7 @@ use units::DAY;
 use utoipa::IntoParams;
 
 use super::error::AdminError;
-use super::usage_export::csv_download;
+use super::usage_export::{StaleQuery, csv_download};
 use super::{Admin, PAGE_SIZE};
 
 /// No field needs escaping, because each is an id, a label or a number.
@@ -38,12 +38,13 @@ pub(super) struct PeriodQuery {
 #[utoipa::path(
     get,
     path = "/admin/books.csv",
-    params(PeriodQuery),
+    params(PeriodQuery, StaleQuery),
     responses((status = OK, body = String, content_type = "text/csv"), AdminError)
 )]
 pub(super) async fn export_books(
     Extension(admin): Extension<Arc<Admin>>,
     Query(query): Query<PeriodQuery>,
+    Query(stale): Query<StaleQuery>,
 ) -> Result<Response, AdminError> {
     let period = parse_start("from", &query.from)?..parse_start("to", &query.to)?;
     if period.is_empty() {
@@ -54,12 +55,7 @@ pub(super) async fn export_books(
 
     let now = admin.service()?.time().subscription_time().await?;
     let store = Arc::clone(&admin.store);
-    if store.is_backstop_pending().await? || !store.deferred_records(1).await?.is_empty() {
-        return Err(AdminError::unavailable(
-            "a restore is still merging the ledgers, so the books may be incomplete: try again \
-             when it has finished",
-        ));
-    }
+    stale.check(&store).await?;
 
     let name = format!("books-{}-to", period.start.date());
     let end = period.end;

@@ -8,7 +8,10 @@ use control_plane::wording::{FormatMoney, FormatNumber};
 use minca_hosting::references::Reference;
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
-use store::{DecisionContent, DeletionPermit, ErasurePlan, KeepReason, PlannedSpace, Scope};
+use store::{
+    DecisionContent, Deletion, DeletionPermit, ErasurePlan, KeepReason, PlannedSpace, Purpose,
+    Scope,
+};
 use utoipa::ToSchema;
 
 use super::Admin;
@@ -131,13 +134,19 @@ impl Admin {
         text: &str,
     ) -> Result<(DeletionPermit, ErasurePlan, ErasureView), AdminError> {
         let service = self.service()?;
-        let permit = self.ensure_restored().await?;
+        let permit = self.store.permit(Deletion::Erasure).await??;
         let id = self.resolve(text).await?;
 
         Box::pin(service.payments().find_new_renewals(&id)).await?;
         let mut plan = self.store.plan_erasure(&[id]).await?;
-        let spaces: Vec<_> = plan.spaces.iter().map(|planned| planned.space).collect();
-        self.ensure_not_deferred(&plan.ids, &spaces).await?;
+        for id in &plan.ids {
+            self.store.permit(Purpose::UseSubscription(*id)).await??;
+        }
+        for planned in &plan.spaces {
+            self.store
+                .permit(Purpose::UseSpace(planned.space))
+                .await??;
+        }
         self.keep_spaces_of_others(&mut plan).await?;
         if is_empty(&plan) && !self.is_erasure_pending(&id).await? {
             return Err(AdminError::not_found(
@@ -195,7 +204,7 @@ impl Admin {
         }
 
         let now = (self.clock)();
-        let may_hide_references = self.store.may_deferrals_hide_references().await?;
+        let may_hide_references = self.store.permit(Deletion::SharedSpace).await?.is_err();
         for planned in &mut plan.spaces {
             if planned.kept_because.is_some() {
                 continue;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use control_plane::billing::wallet::WalletError;
-use store::{ControlError, StoreError};
+use store::{ControlError, Doubt, StoreError};
 use utoipa::openapi::response::{Response as ResponseSpec, ResponseBuilder};
 use utoipa::openapi::{ContentBuilder, RefOr};
 use utoipa::{IntoResponses, PartialSchema};
@@ -53,6 +53,12 @@ impl From<StoreError> for AdminError {
     fn from(error: StoreError) -> AdminError {
         tracing::error!(%error, "an admin request failed");
         AdminError::unavailable(error)
+    }
+}
+
+impl From<Doubt> for AdminError {
+    fn from(doubt: Doubt) -> AdminError {
+        AdminError::unavailable(doubt)
     }
 }
 

@@ -21,7 +21,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use store::{HostedSpace, SpaceReader, SuspensionTarget};
+use store::{HostedSpace, Purpose, SpaceReader, SuspensionTarget};
 use tokio::net::unix::pipe::pipe;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
@@ -68,11 +68,11 @@ pub(super) async fn export_account(
     Path(id): Path<String>,
     Query(query): Query<ExportQuery>,
 ) -> Result<Response, AdminError> {
-    admin.ensure_restored().await?;
-    let ids = [admin.resolve(&id).await?];
-    admin.ensure_not_deferred(&ids, &[]).await?;
-    let (spaces, description) = admin.describe_account(&ids).await?;
-    let event = AuditEvent::new("export").target(ids[0]);
+    admin.store.permit(Purpose::ReportAccount).await??;
+    let id = admin.resolve(&id).await?;
+    admin.store.permit(Purpose::UseSubscription(id)).await??;
+    let (spaces, description) = admin.describe_account(&id).await?;
+    let event = AuditEvent::new("export").target(id);
     stream_archive(admin, event, "account", spaces, description, query)
 }
 
@@ -83,7 +83,7 @@ pub(super) async fn export_space(
     Query(query): Query<ExportQuery>,
 ) -> Result<Response, AdminError> {
     let space = parse_space(&space)?;
-    admin.ensure_not_deferred(&[], &[space]).await?;
+    admin.store.permit(Purpose::UseSpace(space)).await??;
     let status = admin.store.space_status(&space).await?;
     let status =
         status.ok_or_else(|| AdminError::not_found("this host has no data of the space"))?;
@@ -174,26 +174,21 @@ struct SpaceSelection {
 }
 
 impl Admin {
-    /// Returns the spaces to export, and a JSON description of each subscription. A description
+    /// Returns the spaces to export, and a JSON description of the subscription. The description
     /// lists the spaces that are left out because the subscriber cannot read them.
     async fn describe_account(
         &self,
-        ids: &[SubscriptionId],
+        id: &SubscriptionId,
     ) -> Result<(BTreeSet<ContentId>, Vec<Value>), AdminError> {
-        let mut spaces = BTreeSet::new();
-        let mut descriptions = Vec::new();
-        for id in ids {
-            let subscription = self.require_subscription(id).await?;
-            let selection = self.select_spaces(&subscription).await?;
-            spaces.extend(selection.readable);
-            descriptions.push(json!({
-                "details": self.details(id).await?,
-                "ledger": self.statement(id, None, usize::MAX).await?,
-                "reminder_addresses": self.service()?.addresses_of(id).await?,
-                "unreadable_spaces": selection.unreadable,
-            }));
-        }
-        Ok((spaces, descriptions))
+        let subscription = self.require_subscription(id).await?;
+        let selection = self.select_spaces(&subscription).await?;
+        let description = json!({
+        "details": self.details(id).await?,
+        "ledger": self.statement(id, None, usize::MAX).await?,
+        "reminder_addresses": self.service()?.addresses_of(id).await?,
+        "unreadable_spaces": selection.unreadable,
+        });
+        Ok((selection.readable.into_iter().collect(), vec![description]))
     }
 
     /// Divides a subscription's spaces by whether the subscriber could read them through sync.
@@ -238,9 +233,9 @@ impl Admin {
             candidates.push(referrer);
         }
 
-        self.ensure_not_deferred(&[], &candidates).await?;
         let account = subscription.carry.as_ref().map(|carry| &carry.account);
         for space in candidates {
+            self.store.permit(Purpose::UseSpace(space)).await??;
             let takedown = SuspensionTarget::Space(space);
             if self.store.is_suspended(&takedown).await? {
                 continue;

@@ -29,7 +29,6 @@ mod openapi;
 mod operators;
 mod payers;
 mod proof;
-mod restore_guard;
 mod search;
 pub mod space_file;
 mod space_state;

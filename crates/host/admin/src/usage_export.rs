@@ -5,11 +5,15 @@ use std::sync::Arc;
 use axum::BoxError;
 use axum::Extension;
 use axum::body::Body;
+use axum::extract::Query;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use control_plane::wording::FormatNumber;
 use futures::{Stream, StreamExt, stream};
 use minca_hosting::billing::Money;
+use serde::Deserialize;
+use store::{Purpose, Store};
+use utoipa::IntoParams;
 
 use super::error::AdminError;
 use super::subscription_list::Selection;
@@ -19,16 +23,41 @@ use super::{Admin, PAGE_SIZE};
 const HEADER: &str = "subscription,account,state,plan,bytes,quota_bytes,balance_usd,\
     daily_rate_usd,paid_until,created,payment_state,offline_at,delete_at,owed_usd\n";
 
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct StaleQuery {
+    /// Export even if the database may be out of date.
+    #[serde(default)]
+    allow_stale: bool,
+}
+
+impl StaleQuery {
+    /// Fails if the database is in doubt, unless the operator accepts that. An outage or a deferral
+    /// can last longer than the operator can wait.
+    pub(super) async fn check(&self, store: &Store) -> Result<(), AdminError> {
+        match store.permit(Purpose::ReportTotals).await? {
+            Err(doubt) if !self.allow_stale => Err(AdminError::unavailable(format!(
+                "{doubt}. For an export that may lack recent changes, use `holdfast admin` with \
+                 `--allow-stale`"
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
 /// Streams one CSV row per subscription, with its last measured size, its balance and its standing.
 #[utoipa::path(
     get,
     path = "/admin/usage.csv",
+    params(StaleQuery),
     responses((status = OK, body = String, content_type = "text/csv"), AdminError)
 )]
 pub(super) async fn export_usage(
     Extension(admin): Extension<Arc<Admin>>,
+    Query(stale): Query<StaleQuery>,
 ) -> Result<Response, AdminError> {
     admin.service()?;
+    stale.check(&admin.store).await?;
     let now = (admin.clock)();
     let rows = stream::try_unfold(None, move |after| next_page(Arc::clone(&admin), after));
     Ok(csv_download("usage", now, HEADER, rows))

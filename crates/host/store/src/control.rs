@@ -270,8 +270,8 @@ impl Control {
         // Read the state of `bucket pause` from the database every time. That command does not wait
         // for a worker whose heartbeat has expired, so it can complete before such a worker would
         // have refreshed a cached state.
-        let is_refused = store.detector().is_unverified() || store.pause_state().await?.is_paused;
-        Ok((!is_refused).then_some(permit))
+        let may_change = store.permit(crate::Purpose::Change).await?.is_ok();
+        Ok((may_change && !store.pause_state().await?.is_paused).then_some(permit))
     }
 
     async fn set_paused(&self, is_paused: bool) -> Result<(), ControlError> {

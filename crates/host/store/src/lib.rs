@@ -10,18 +10,18 @@
 //! | `model` | the data types of the API |
 //! | `sql` | [`Store`] and its operations by subject, shared by both databases |
 //! | `postgres`, `sqlite` | connections, locks, leases, group commit and bulk reads |
-//! | `control`, `deletion_permit`, `quota`, `retention_clock` | services built on the operations |
+//! | `control`, `permit`, `quota`, `retention_clock` | services built on the operations |
 //!
 //! See `docs/design/store.md` for the schema and for how to add a table or an operation.
 
 mod codec;
 mod control;
-mod deletion_permit;
 mod error;
 mod metrics;
 mod middleware;
 mod model;
 mod packing;
+mod permit;
 pub mod postgres;
 mod quota;
 mod reader;
@@ -31,11 +31,11 @@ mod sqlite;
 mod version_codec;
 
 pub use control::{Control, ControlError};
-pub use deletion_permit::{Deletion, DeletionPermit, are_references_known, may_delete};
 pub use error::{BatchError, StoreError, StoreFuture, StoreResult};
 pub use metrics::{PoolMetrics, StoreMetrics};
 pub use middleware::{ConcurrencyLimit, Middleware, Next, Operation, OperationKind};
 pub use model::*;
+pub use permit::{Deletion, DeletionPermit, Doubt, Permit, Purpose, are_references_known};
 pub use postgres::PostgresReader;
 pub use quota::{limits_report, quota_usage, remaining_quota};
 pub use reader::SpaceReader;

@@ -13,7 +13,7 @@ use control_plane::wording::{APPROVAL_DELAYED, FormatNumber, describe_rises_for_
 use minca_hosting::policy::Policy;
 use minca_hosting::standing::ServiceState;
 use parking_lot::Mutex;
-use store::{BackupLag, RecordKey, RecordKind, Shard, Totals};
+use store::{BackupLag, Doubt, RecordKey, RecordKind, Shard, Totals};
 use tokio::time::timeout;
 
 use super::{Admin, AdminError, Layout};
@@ -86,6 +86,7 @@ pub(super) async fn show(
         }
     }
 
+    let phases = store.restore_phases().await?;
     let overview = OverviewPage {
         layout,
         coming_changes,
@@ -100,7 +101,7 @@ pub(super) async fn show(
         is_bucket_failing: shards_without_bucket(&snapshot) > 0,
         is_backup_late: lag.flush > admin.max_backup_lag,
         are_records_pending: !pending.is_empty(),
-        is_restoring: !store.is_restore_complete().await?,
+        is_restoring: phases.contains(&Doubt::SpacesToRestore),
         is_paused: store.pause_state().await?.is_paused,
         pending_accounts: admin.pending_accounts().await?.len() as u64,
         unmatched_transfers: store.count_unmatched_transfers(ALERT_AMOUNT).await?,

@@ -107,7 +107,7 @@ impl Handler {
         self.limits.charge_request(client)?;
         let is_read = request.method() == Method::GET;
         if !is_read {
-            self.service.ensure_verified()?;
+            self.service.ensure_verified().await?;
         }
 
         let allowed = self.limits.check_failures(&client);

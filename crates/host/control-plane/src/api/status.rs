@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use minca_hosting::status::{Fund, QuotaNotice, Status};
 use minca_hosting::subscription::{State, Subscription, SubscriptionId};
-use store::{StoreError, SuspensionTarget, limits_report, quota_usage};
+use store::{Purpose, StoreError, SuspensionTarget, limits_report, quota_usage};
 
 use super::Handler;
 use crate::billing::MAX_SPACES_PER_NOTICE;
@@ -29,7 +29,7 @@ impl Handler {
         let bytes = report.as_ref().map_or(0, |report| report.bytes);
         let mut status = Status::new(id, found.as_ref(), report.as_ref(), policy, host, now);
         if matches!(status.state, State::None | State::Lapsed) {
-            self.service.ensure_verified()?;
+            self.service.ensure_verified().await?;
         }
         status.at = (service.clock)();
 
@@ -126,7 +126,8 @@ impl Handler {
         id: &SubscriptionId,
         revision: Option<u64>,
     ) -> Result<bool, StoreError> {
-        if self.service.store.is_subscription_deferred(id).await? {
+        let purpose = Purpose::UseSubscription(*id);
+        if self.service.store.permit(purpose).await?.is_err() {
             Ok(false)
         } else if self.limits.may_read_backup() {
             self.service.is_current(id, revision).await

@@ -27,7 +27,7 @@ impl Handler {
         client: AddressKey,
         request: Request,
     ) -> Result<String, ApiError> {
-        self.service.ensure_verified()?;
+        self.service.ensure_verified().await?;
         self.limits.charge_request(client)?;
         let provider = self.service.provider().ok_or(PayError::NotOffered)?;
         let (parts, body) = request.into_parts();

@@ -10,7 +10,7 @@ use minca_hosting::quota::Limits;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use store::{
-    Control, RecordKey, Store, StoreError, SubscriptionChange, Topic, Usage, WriteOutcome,
+    Control, Purpose, RecordKey, Store, StoreError, SubscriptionChange, Topic, Usage, WriteOutcome,
     quota_usage,
 };
 
@@ -294,10 +294,10 @@ impl Ledgers<'_> {
         subscription: &Subscription,
         measured: Terms,
     ) -> Result<bool, StoreError> {
+        let purpose = Purpose::ChargeLess(subscription.id);
         Ok(subscription.is_served()
             && measured.monthly_rate < subscription.ledger.terms().monthly_rate
-            && (!self.store.is_restore_complete().await?
-                || (self.store.is_subscription_deferred(&subscription.id)).await?))
+            && self.store.permit(purpose).await?.is_err())
     }
 
     /// Writes `subscription` as its next revision. Returns `false` if the stored subscription has

@@ -341,11 +341,9 @@ impl SubscriptionService {
     /// Fails with 503 while the process is unverified, which means that its database may be older
     /// than the bucket. An old database may lack a subscription or a payment, so the process must
     /// neither change a subscription nor report that its service has ended.
-    pub(crate) fn ensure_verified(&self) -> Result<(), ApiError> {
-        if self.store.detector().is_unverified() {
-            return Err(ApiError::unavailable());
-        }
-        Ok(())
+    pub(crate) async fn ensure_verified(&self) -> Result<(), ApiError> {
+        let permit = self.store.permit(store::Purpose::Change).await?;
+        permit.map(drop).map_err(|_| ApiError::unavailable())
     }
 
     /// Whether the host sends mail.
@@ -441,7 +439,11 @@ impl SubscriptionService {
     ) -> Result<bool, StoreError> {
         // Merge the backup first, because the revision does not show a missing ledger entry.
         if revision.is_some()
-            && self.store.is_backstop_pending().await?
+            && self
+                .store
+                .permit(store::Purpose::ReportBalance)
+                .await?
+                .is_err()
             && !matches!(self.backups().merge_backup_promptly(id).await, Ok(false))
         {
             return Ok(false);
@@ -481,12 +483,11 @@ impl SubscriptionService {
             }
         };
         drop(cached);
-        // Unclaimed spaces are restored spaces that nothing references. They may mean that a
-        // subscription's backup could not be restored, so the database does not count as current
-        // while any exist.
         Ok(is_current
-            && !self.store.detector().has_tripped()
-            && !self.store.is_restoring().await?
-            && !self.store.has_unclaimed_spaces().await?)
+            && self
+                .store
+                .permit(store::Purpose::ReportAbsence)
+                .await?
+                .is_ok())
     }
 }

@@ -11,7 +11,7 @@ use minca_hosting::actions::Action;
 use minca_hosting::lifecycle::{Lifecycle, Renewal};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
-use store::{AuditedCall, CallOutcome, Milestone, RecordKey, StoreError};
+use store::{AuditedCall, CallOutcome, Milestone, Purpose, RecordKey, StoreError};
 use tokio::time::timeout;
 
 use super::{PAGE_SIZE, Payments, ReconcileReport, WAIT_TIMEOUT};
@@ -164,8 +164,7 @@ impl Payments<'_> {
                 .deleted_revision(&RecordKey::subscription(id))
                 .await?
                 .is_none()
-            || store.is_restoring().await?
-            || store.is_subscription_deferred(id).await?
+            || store.permit(Purpose::Notify(*id)).await?.is_err()
         {
             return Ok(false);
         }

@@ -12,8 +12,8 @@ use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use serde_json::json;
 use store::{
-    Control, NewSpace, RetentionClock, Store, StoreError, SubscriptionChange, Topic, Usage,
-    are_references_known,
+    Control, Doubt, NewSpace, Purpose, RetentionClock, Store, StoreError, SubscriptionChange,
+    Topic, Usage, are_references_known,
 };
 
 use super::ledger::Measurement;
@@ -109,14 +109,12 @@ impl Reviewer<'_> {
     ) -> Result<Option<ReviewOutcome>, StoreError> {
         // Check for a restore first. If it ended between the reads, an old row would count as
         // complete.
-        let mut evidence = if self.store.is_restoring().await? {
-            Evidence::Unmerged
-        } else {
-            Evidence::Complete
+        let purpose = Purpose::UseSubscription(*id);
+        let mut evidence = match self.store.permit(Purpose::Notify(*id)).await? {
+            Ok(_) => Evidence::Complete,
+            Err(_) if self.store.permit(purpose).await?.is_ok() => Evidence::Unmerged,
+            Err(_) => Evidence::Unavailable,
         };
-        if self.store.is_subscription_deferred(id).await? {
-            evidence = Evidence::Unavailable;
-        }
         let is_restoring = evidence != Evidence::Complete;
 
         for _ in 0..MAX_ATTEMPTS {
@@ -354,13 +352,14 @@ impl Reviewer<'_> {
             review.notice.take_if(|_| measured.usage.notice.is_none());
             (review.changes).retain(|(_, change)| !matches!(change, PassChange::Withhold { .. }));
         }
+        let purpose = Purpose::UseSubscription(subscription.id);
         // Anyone with an invite to a space can attach that space as a carry space in its founder's
         // name. To keep a stranger from causing a quota notice for the founder's account in this
         // way, give the notice only if the carry space contains a pass, which shows that the
         // account really uses it.
         if let (Some((notice, clears_at)), Some(carry)) = (review.notice, &subscription.carry)
             && !measured.usage.passed.is_empty()
-            && !store.is_subscription_deferred(&subscription.id).await?
+            && store.permit(purpose).await?.is_ok()
         {
             store
                 .renew_quota_notice(&carry.account, notice, clears_at)
@@ -417,7 +416,7 @@ impl Reviewer<'_> {
     /// subscription if the billing settings have changed since the last such review.
     pub(crate) async fn apply_settings(&self) -> Result<(), StoreError> {
         let store = self.store;
-        if store.is_restoring().await?
+        if store.restore_phases().await?.contains(&Doubt::Restoring)
             && are_references_known(store, self.retention.read().await?.trusted()).await?
         {
             store.finish_restoring().await?;

@@ -34,7 +34,8 @@ pub(super) fn spawn(
     let job = Job::new("record_backstop").backoff(Duration::from_secs(1), super::MAX_RETRY_DELAY);
     let context = (Arc::clone(service), reviews);
     runner.spawn(job, &pages, context, |(service, reviews), ()| async move {
-        if service.store.is_backstop_pending().await? {
+        let progress = service.store.host_property(BACKSTOP_PROGRESS).await?;
+        if progress.is_some() {
             if Box::pin(service.backstop_page()).await? {
                 return Ok(Next::Continue);
             }

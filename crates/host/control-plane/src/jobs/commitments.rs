@@ -4,7 +4,7 @@
 use minca_hosting::commitments::Commitments;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
-use store::{DecisionContent, RecordKind, StoreError, Topic};
+use store::{DecisionContent, Purpose, RecordKind, StoreError, Topic};
 
 use crate::billing::{PAGE_SIZE, SubscriptionService};
 
@@ -13,9 +13,8 @@ impl SubscriptionService {
     /// because losing this write can only delay a rise in price.
     pub(super) async fn update_commitments(&self) -> Result<(), StoreError> {
         let store = &self.store;
-        let detector = store.detector();
         // Change nothing while the database may be older than the bucket.
-        if detector.is_unverified() || detector.has_tripped() || store.is_restoring().await? {
+        if store.permit(Purpose::ChargeNewPrices).await?.is_err() {
             return Ok(());
         }
 

@@ -21,7 +21,7 @@ use minca_hosting::reminder::{EmailAddress, LIMIT_HIT_SECONDS, Progress, Reminde
 use minca_hosting::retention::Cause;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
-use store::{Store, StoreError, Topic, limits_report, quota_usage};
+use store::{Purpose, Store, StoreError, Topic, limits_report, quota_usage};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::billing::{
@@ -225,11 +225,8 @@ impl Reminders<'_> {
 
         // Send nothing until the subscription's backup is merged, because its notices may be
         // outdated.
-        if self
-            .store
-            .is_subscription_deferred(&recipient.subscription)
-            .await?
-        {
+        let purpose = Purpose::UseSubscription(recipient.subscription);
+        if self.store.permit(purpose).await?.is_err() {
             return Ok(false);
         }
 

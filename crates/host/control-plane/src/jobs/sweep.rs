@@ -16,8 +16,8 @@ use minca_hosting::review::PassChange;
 use minca_hosting::subscription::{State, Subscription, SubscriptionId};
 use serde::{Deserialize, Serialize};
 use store::{
-    Control, Deletion, DeletionPermit, Store, StoreError, SubscriptionChange, Topic, WriteOutcome,
-    check_clock, may_delete,
+    Control, Deletion, DeletionPermit, Purpose, Store, StoreError, SubscriptionChange, Topic,
+    WriteOutcome, check_clock,
 };
 use utoipa::ToSchema;
 
@@ -93,7 +93,7 @@ impl Sweep<'_> {
         let store = self.store;
         let clocks = self.time.read_clocks().await?;
         let deletion = Deletion::Sweep(check_clock(store, (self.clock)()).await?);
-        let Some(permit) = may_delete(store, deletion).await? else {
+        let Ok(permit) = store.permit(deletion).await? else {
             return Ok(SweepReport::default());
         };
         let mut report = SweepReport {
@@ -233,7 +233,8 @@ impl Sweep<'_> {
         report: &mut SweepReport,
     ) -> Result<(), Error> {
         // Skip a subscription whose backup is not merged yet, because its notices may be outdated.
-        if self.store.is_subscription_deferred(id).await? {
+        let purpose = Purpose::UseSubscription(*id);
+        if self.store.permit(purpose).await?.is_err() {
             report.held_back = true;
             return Ok(());
         }

@@ -79,7 +79,7 @@ impl Pages {
         link: &Link,
         client: AddressKey,
     ) -> Result<Outcome, ApiError> {
-        self.service.ensure_verified()?;
+        self.service.ensure_verified().await?;
         self.limits.charge_return(client)?;
 
         let service = &*self.service;

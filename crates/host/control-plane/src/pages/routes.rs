@@ -39,7 +39,7 @@ type Shared = State<Arc<Pages>>;
 type Client = Extension<AddressKey>;
 
 async fn require_verified(State(pages): Shared, request: Request, next: Next) -> Response {
-    match pages.service.ensure_verified() {
+    match pages.service.ensure_verified().await {
         Ok(()) => next.run(request).await,
         Err(error) => with_route(error.into_response(), "host"),
     }

@@ -179,7 +179,8 @@ impl Pages {
         };
 
         let id = row.subscription;
-        if store.is_subscription_deferred(&id).await? {
+        let purpose = store::Purpose::UseSubscription(id);
+        if store.permit(purpose).await?.is_err() {
             return Err(ApiError::unavailable());
         }
         if let Some(subscription) = store.subscription(&id).await? {

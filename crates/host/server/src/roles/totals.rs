@@ -11,7 +11,7 @@ use instrumentation::{Registry, gauge_value};
 use jobs::{Error, Job, JobMetrics, Next, Queue, Runner};
 use minca_hosting::policy::{Policy, SharedPolicy};
 use prometheus::IntGaugeVec;
-use store::{LeaderLease, Store};
+use store::{Doubt, LeaderLease, Store};
 use tokio::sync::watch;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(60);
@@ -238,7 +238,8 @@ impl TotalsJob {
 
     async fn refresh_backlog(self) -> Result<(), Error> {
         let backlog = self.store.backlog(unix_seconds()).await?;
-        let is_restoring = self.store.is_restoring().await?;
+        let phases = self.store.restore_phases().await?;
+        let is_restoring = phases.contains(&Doubt::Restoring);
         let stall = self.store.longest_deletion_stall().await?;
 
         let metrics = &self.metrics;

@@ -122,9 +122,8 @@ impl RollbackDetector {
         self.is_unverified.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the database may be older than the bucket without the process knowing. While this is
-    /// true, the process may sync records, but must do nothing irreversible, because it might be
-    /// acting on outdated rows.
+    /// Whether the database may be older than the bucket without the process knowing. Only the
+    /// recovery asks this. Other callers use [`Store::permit`](crate::Store::permit).
     pub fn is_unverified(&self) -> bool {
         self.is_unverified.load(Ordering::Relaxed)
     }

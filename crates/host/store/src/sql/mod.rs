@@ -77,7 +77,7 @@ impl Store {
     }
 
     /// Runs the body of an operation under the backend's timeout and the middleware.
-    fn run<'a, T: Send + 'a>(
+    pub(crate) fn run<'a, T: Send + 'a>(
         &'a self,
         operation: Operation,
         body: impl Future<Output = StoreResult<T>> + Send + 'a,
@@ -144,7 +144,7 @@ impl Store {
         Ok(self.read_all(sql, params).await?.pop())
     }
 
-    async fn read_one<T: FromRow>(
+    pub(crate) async fn read_one<T: FromRow>(
         &self,
         sql: impl Into<Sql>,
         params: Params<'_>,

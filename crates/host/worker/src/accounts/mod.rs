@@ -27,7 +27,7 @@ use minca_hosting::subscription::{Plan, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use parking_lot::Mutex;
-use store::{Bounded, Holder, PayerLoad, SpacePayer, Store, StoreError};
+use store::{Bounded, Holder, PayerLoad, Purpose, SpacePayer, Store, StoreError};
 
 use crate::config::WorkerConfig;
 use crate::database::GroupedReader;
@@ -185,12 +185,10 @@ impl Accounts {
                 let mut allowances = Allowances::of(&subscription, found.bytes, &policy, now);
                 // A deferred subscription may seem to exceed its quota only because its last payment
                 // is in a backup that cannot be read yet.
+                let purpose = Purpose::UseSubscription(subscription.id);
                 if let Some(allowances) = &mut allowances
                     && (subscription.quota(&policy, now)).is_some_and(|quota| found.bytes > quota)
-                    && self
-                        .store
-                        .is_subscription_deferred(&subscription.id)
-                        .await?
+                    && self.store.permit(purpose).await?.is_err()
                 {
                     allowances.ceiling = None;
                 }

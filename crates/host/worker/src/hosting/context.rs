@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::{Policy, SharedPolicy};
-use store::{
-    Deletion, DeletionPermit, OperationKind, RetentionClock, Store, StoreError, may_delete,
-};
+use store::{Deletion, DeletionPermit, OperationKind, RetentionClock, Store, StoreError};
 
 use crate::database::StoreMonitor;
 
@@ -69,9 +67,9 @@ impl HostingContext {
     pub(super) async fn expiry_permit(&self) -> Result<Option<(DeletionPermit, u64)>, StoreError> {
         let clock = self.retention.read().await?;
         let permit = self
-            .read(may_delete(&self.store, Deletion::Expiry(clock)))
+            .read(self.store.permit(Deletion::Expiry(clock)))
             .await?;
-        Ok(permit.map(|permit| (permit, clock.trusted())))
+        Ok(permit.ok().map(|permit| (permit, clock.trusted())))
     }
 
     /// Awaits `operation` and reports its result to the outage monitor. The hosting store has no

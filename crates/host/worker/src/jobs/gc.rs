@@ -7,9 +7,7 @@ use backup::{HostBucket, delete_dropped_files, delete_space};
 use clock::unix_seconds;
 use jobs::{Error, Job, JobMetrics, Next, Queue, Runner};
 use minca_record::content_id::ContentId;
-use store::{
-    Deletion, DeletionPermit, Lease, RetentionClock, Shard, Store, StoreError, may_delete,
-};
+use store::{Deletion, DeletionPermit, Lease, RetentionClock, Shard, Store, StoreError};
 
 use super::metadata::MetadataRepair;
 use super::pause::Pause;
@@ -95,7 +93,7 @@ impl GarbageCollector {
 
     /// Returns a permit to delete in the shard, or schedules later scans if deletions must wait.
     async fn permit_or_defer(&self, shard: Shard) -> Result<Option<DeletionPermit>, StoreError> {
-        let permit = may_delete(&self.store, Deletion::Garbage(shard)).await?;
+        let permit = self.store.permit(Deletion::Garbage(shard)).await?.ok();
         if permit.is_none() {
             self.spaces.scan_after(shard, BLOCKED_INTERVAL);
             self.files.scan_after(shard, BLOCKED_INTERVAL);

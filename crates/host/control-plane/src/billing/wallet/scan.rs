@@ -7,7 +7,7 @@
 use std::ops::RangeInclusive;
 
 use minca_hosting::wallet::{Receiver, TokenTransfer};
-use store::{ChainRead, ScanCursor, SkippedBlocks, Store};
+use store::{ChainRead, Purpose, ScanCursor, SkippedBlocks, Store};
 
 use super::WalletError;
 use super::progress::{Position, ScanProgress};
@@ -60,7 +60,7 @@ impl ChainScan<'_> {
     /// The node, the database or the bucket failed. The next call continues where this one stopped.
     pub async fn run(&self, read: ChainRead) -> Result<(), WalletError> {
         // Credit nothing while the database may be older than the bucket.
-        if self.store.detector().is_unverified() {
+        if self.store.permit(Purpose::Change).await?.is_err() {
             return Ok(());
         }
         let result = Box::pin(self.read_all(read)).await;

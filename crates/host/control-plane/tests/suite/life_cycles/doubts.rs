@@ -1,6 +1,6 @@
 //! What the host's real callers do in each state in which the database is in doubt.
 
-use control_plane::hosting::Sweep;
+use control_plane::jobs::Sweep;
 use serde_json::{Value, json};
 use store::{BACKSTOP_PROGRESS, FailedObject, RecordKey};
 
@@ -12,7 +12,7 @@ const HELD_BACK: [(&str, &str); 10] = [
     ("none", ""),
     (
         "unverified",
-        "addresses export address-removal quota attach absence",
+        "books usage addresses export erasure address-removal quota attach absence sweep",
     ),
     (
         "restoring",
@@ -22,13 +22,16 @@ const HELD_BACK: [(&str, &str); 10] = [
         "the restore is about to end",
         "export erasure address-removal",
     ),
-    ("backstop", "books export erasure address-removal sweep"),
+    (
+        "backstop",
+        "books usage addresses export erasure address-removal sweep",
+    ),
     ("another space is being restored", "sweep lower-rate"),
     ("another space is unclaimed", ""),
-    ("another record is deferred", "books"),
+    ("another record is deferred", "books usage addresses"),
     (
         "the record is deferred",
-        "books export erasure lower-rate stop mail",
+        "books usage addresses export erasure lower-rate stop mail",
     ),
     (
         "the carry space is deferred",
@@ -97,6 +100,20 @@ async fn held_back(world: &mut World, user: &User) -> String {
             "addresses",
             "POST",
             "reminder-addresses.csv".to_owned(),
+            Value::Null,
+            200,
+        ),
+        (
+            "stale-books",
+            "GET",
+            format!("{BOOKS}&allow_stale=true"),
+            Value::Null,
+            200,
+        ),
+        (
+            "stale-usage",
+            "GET",
+            "usage.csv?allow_stale=true".to_owned(),
             Value::Null,
             200,
         ),

@@ -18,8 +18,8 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use store::{
-    BackupState, DeletionPermit, Middleware, Milestone, Next, Operation, StoreError, StoreResult,
-    SuspensionTarget,
+    BackupState, DeletionPermit, Doubt, Middleware, Milestone, Next, Operation, StoreError,
+    StoreResult, SuspensionTarget,
 };
 
 use super::model::setting;
@@ -268,7 +268,14 @@ impl History {
                 ));
             }
         }
-        assert!(!world.store().is_restoring().await.unwrap());
+        assert!(
+            !world
+                .store()
+                .restore_phases()
+                .await
+                .unwrap()
+                .contains(&Doubt::Restoring)
+        );
         lines
     }
 
@@ -474,9 +481,22 @@ async fn a_lost_usage_entry_stops_no_service_and_the_sweep_waits_for_the_backsto
     assert!(row.is_served());
     assert_eq!(user.balance_cents(&world).await, cents);
 
-    while world.store().is_backstop_pending().await.unwrap() {
+    while world
+        .store()
+        .restore_phases()
+        .await
+        .unwrap()
+        .contains(&Doubt::Backstop)
+    {
         assert!(!Sweep::new(&world.service).run().await.unwrap().ran);
-        assert!(world.store().is_restoring().await.unwrap());
+        assert!(
+            world
+                .store()
+                .restore_phases()
+                .await
+                .unwrap()
+                .contains(&Doubt::Restoring)
+        );
         world.service.backstop_page().await.unwrap();
     }
     assert!(Sweep::new(&world.service).run().await.unwrap().ran);
@@ -522,11 +542,25 @@ async fn the_backstop_defers_a_failing_record_only_if_the_bucket_works() {
     // Wrong credentials deny every key.
     world.objects.deny_reads("");
     assert!(run_backstop().await.is_err());
-    assert!(world.store().is_backstop_pending().await.unwrap());
+    assert!(
+        world
+            .store()
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::Backstop)
+    );
 
     world.objects.deny_reads("subscription");
     run_backstop().await.unwrap();
-    assert!(!world.store().is_backstop_pending().await.unwrap());
+    assert!(
+        !world
+            .store()
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::Backstop)
+    );
     assert_eq!(world.store().deferred_records(9).await.unwrap().len(), 1);
 }
 
@@ -558,7 +592,14 @@ async fn a_subscription_whose_backup_fails_is_not_lapsed_notified_or_swept_and_t
     }
     let mails = [&deferred, &other].map(|user| user.mails(&world).len());
     world.run_until(120).await;
-    assert!(!world.store().is_restoring().await.unwrap());
+    assert!(
+        !world
+            .store()
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::Restoring)
+    );
     assert!(world.deleted_on(other.space).is_some());
     assert!(other.mails(&world).len() > mails[1]);
 

@@ -39,7 +39,7 @@ use serde_json::Value;
 use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
 use store::{
     BackedUpSpace, ChangedPass, Deletion, Holder, Lease, Middleware, Milestone, NewSpace,
-    PassTarget, Shard, Store, UserAction, UserEvent, check_clock, may_delete,
+    PassTarget, Shard, Store, UserAction, UserEvent, check_clock,
 };
 use tempfile::TempDir;
 use testkit::flaky_bucket::FlakyBucket;
@@ -672,7 +672,7 @@ impl World {
             .await
             .unwrap()
         {
-            if let Some(permit) = may_delete(store, Deletion::Expiry(clock)).await.unwrap()
+            if let Ok(permit) = store.permit(Deletion::Expiry(clock)).await.unwrap()
                 && store
                     .begin_deleting_orphan(permit, lease, &space, trusted)
                     .await

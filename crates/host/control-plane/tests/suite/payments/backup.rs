@@ -9,7 +9,7 @@ use jobs::JobMetrics;
 use minca_hosting::billing::{Money, Terms};
 use minca_hosting::document::BucketSecret;
 use minca_hosting::subscription::{JsonText, Subscription, SubscriptionId};
-use store::{LeaderLease, Milestone};
+use store::{Doubt, LeaderLease, Milestone};
 use testkit::eventually;
 use testkit::flaky_bucket::PutFault;
 use tokio::sync::watch;
@@ -260,7 +260,13 @@ async fn a_lower_rate_is_recorded_only_after_the_restore() {
         }),
     )];
     store.restore_subscriptions(&backups).await.unwrap();
-    assert!(!store.is_restore_complete().await.unwrap());
+    assert!(
+        store
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::SpacesToRestore)
+    );
 
     host.deliver_all(&host.charge(id, 1_000, false).events)
         .await;

@@ -37,6 +37,15 @@ pub struct AdminArgs {
     json: bool,
 }
 
+#[derive(Args)]
+struct CsvArgs {
+    /// Export even if the database may be out of date
+    #[arg(long)]
+    allow_stale: bool,
+    #[command(flatten)]
+    config: ConfigArgs,
+}
+
 #[derive(Subcommand)]
 enum AdminCommand {
     #[command(flatten)]
@@ -130,7 +139,7 @@ enum AdminCommand {
         config: ConfigArgs,
     },
     /// Print every subscription's usage and balance as CSV
-    Usage(ConfigArgs),
+    Usage(CsvArgs),
     /// Print each ledger's movements in a period, and the totals, as CSV in millionths of a dollar
     Books {
         /// The first day in UTC, such as 2027-03-01
@@ -140,10 +149,10 @@ enum AdminCommand {
         #[arg(long, value_name = "DATE")]
         to: String,
         #[command(flatten)]
-        config: ConfigArgs,
+        csv: CsvArgs,
     },
     /// Print the confirmed reminder addresses as CSV
-    ReminderAddresses(ConfigArgs),
+    ReminderAddresses(CsvArgs),
     /// Remove one of a subscription's reminder addresses, which also ends the links that it was sent
     RemoveAddress {
         /// The subscription's DID, or the id of a space that pays for itself
@@ -260,10 +269,10 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
             );
             runner.call::<SubscriptionView>(Method::DELETE, &path).await
         }
-        AdminCommand::ReminderAddresses(_) => {
+        AdminCommand::ReminderAddresses(CsvArgs { allow_stale, .. }) => {
             ensure!(!args.json, "the export of reminder addresses is CSV");
-            let path = "/admin/reminder-addresses.csv";
-            Ok(runner.client.download(Method::POST, path, Stdout).await?)
+            let path = format!("/admin/reminder-addresses.csv?allow_stale={allow_stale}");
+            Ok(runner.client.download(Method::POST, &path, Stdout).await?)
         }
         AdminCommand::RemoveAddress { id, address, .. } => {
             let path = format!("/admin/{}/address-removals", subscription(id));
@@ -321,20 +330,19 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
         AdminCommand::Ledger { id, .. } => {
             runner.print(&billing::ledger(&runner.client, id).await?)
         }
-        AdminCommand::Usage(_) => {
+        AdminCommand::Usage(CsvArgs { allow_stale, .. }) => {
             ensure!(
                 !args.json,
                 "the usage export is CSV; for JSON, use `admin subscriptions --json`"
             );
-            Ok(runner
-                .client
-                .download(Method::GET, "/admin/usage.csv", Stdout)
-                .await?)
+            let path = format!("/admin/usage.csv?allow_stale={allow_stale}");
+            Ok(runner.client.download(Method::GET, &path, Stdout).await?)
         }
-        AdminCommand::Books { from, to, .. } => {
+        AdminCommand::Books { from, to, csv } => {
             ensure!(!args.json, "the books are CSV");
             let [from, to] = [from, to].map(|date| url_encode(date));
-            let path = format!("/admin/books.csv?from={from}&to={to}");
+            let stale = csv.allow_stale;
+            let path = format!("/admin/books.csv?from={from}&to={to}&allow_stale={stale}");
             Ok(runner.client.download(Method::GET, &path, Stdout).await?)
         }
         AdminCommand::Top { by, count, .. } => {

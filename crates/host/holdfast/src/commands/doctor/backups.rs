@@ -12,7 +12,7 @@ use server::storage::bucket::CommandBucket;
 use server::storage::database::Database;
 use server::storage::ownership::{self, OpenMode, Ownership};
 use server::storage::{StorageError, data_folder, host_key};
-use store::{BucketHealth, Store};
+use store::{BucketHealth, Doubt, Store};
 
 use super::database::check_volume;
 use super::{Finding, Storage};
@@ -125,8 +125,9 @@ impl Storage {
         }
 
         // Only a host with subscriptions uses the flag, and clears it.
-        let is_comparing = store.is_backstop_pending().await?
-            || (self.config.hosting.enabled && store.is_restoring().await?);
+        let phases = store.restore_phases().await?;
+        let is_comparing = phases.contains(&Doubt::Backstop)
+            || (self.config.hosting.enabled && phases.contains(&Doubt::Restoring));
         Ok(is_comparing.then(|| {
             "a recovery is in its last phase, with no spaces left to restore. The leader compares the \
              administrative records with the bucket while devices are served. Deletions and notices wait for it"

@@ -1,7 +1,8 @@
 //! Spaces and host records that a restore has deferred.
 
 use store::{
-    BackedUpSpace, DeferredPart, FailedObject, Lease, NewSpace, RecordKey, SpacesToRestore, Store,
+    BackedUpSpace, DeferredPart, Deletion, Doubt, FailedObject, Lease, NewSpace, Purpose,
+    RecordKey, SpacesToRestore, Store,
 };
 
 use super::hosting_helpers::attach_and_lease;
@@ -36,6 +37,15 @@ pub(crate) async fn defer_metadata(store: &Store, lease: &Lease) {
     deferred.await.unwrap();
 }
 
+async fn is_deferred(store: &Store, number: u32) -> bool {
+    let permit = store.permit(Purpose::UseSubscription(id(number))).await;
+    permit.unwrap().is_err()
+}
+
+async fn may_hide_references(store: &Store) -> bool {
+    store.permit(Deletion::SharedSpace).await.unwrap().is_err()
+}
+
 async fn may_open(store: &Store) -> bool {
     let size = store.load_size(&space(1)).await.unwrap();
     size.is_some_and(|size| !size.is_deferred)
@@ -52,9 +62,21 @@ pub(crate) async fn a_deferred_space_stays_closed_and_delays_no_restore(store: &
     defer_metadata(store, &lease).await;
     assert!(!may_open(store).await);
     assert!(store.needs_restore(&space).await.unwrap());
-    assert!(store.is_restore_complete().await.unwrap());
-    assert!(store.are_references_current().await.unwrap());
-    assert!(!store.may_deferrals_hide_references().await.unwrap());
+    assert!(
+        !store
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::SpacesToRestore)
+    );
+    assert!(
+        !store
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::PendingPasses)
+    );
+    assert!(!may_hide_references(store).await);
     assert_eq!(store.spaces_to_restore(lease.shard, 9).await.unwrap(), []);
     assert_eq!(
         store.deferred_spaces(lease.shard, 9).await.unwrap(),
@@ -141,12 +163,12 @@ pub(crate) async fn a_deferred_carry_space_defers_its_subscription(store: &Store
     let backups = [backup(1)];
     let scheduled = store.schedule_restores(&lease, &backups, SpacesToRestore::UnknownAndKept);
     scheduled.await.unwrap();
-    assert!(!store.is_subscription_deferred(&id(1)).await.unwrap());
+    assert!(!is_deferred(store, 1).await);
 
     defer_metadata(store, &lease).await;
-    assert!(store.is_subscription_deferred(&id(1)).await.unwrap());
-    assert!(!store.is_subscription_deferred(&id(2)).await.unwrap());
-    assert!(store.may_deferrals_hide_references().await.unwrap());
+    assert!(is_deferred(store, 1).await);
+    assert!(!is_deferred(store, 2).await);
+    assert!(may_hide_references(store).await);
 }
 
 pub(crate) async fn a_deferred_record_is_listed_until_it_is_merged(store: &Store) {
@@ -162,13 +184,10 @@ pub(crate) async fn a_deferred_record_is_listed_until_it_is_merged(store: &Store
             store.deferred_records(9).await.unwrap(),
             std::slice::from_ref(&key)
         );
-        assert!(store.is_subscription_deferred(&id(number)).await.unwrap());
-        assert_eq!(
-            store.may_deferrals_hide_references().await.unwrap(),
-            may_hide
-        );
+        assert!(is_deferred(store, number).await);
+        assert_eq!(may_hide_references(store).await, may_hide);
 
         store.end_record_deferral(&key).await.unwrap();
-        assert!(!store.is_subscription_deferred(&id(number)).await.unwrap());
+        assert!(!is_deferred(store, number).await);
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use store::{
     BACKSTOP_PROGRESS, BackupKind, BackupState, Deletion, DeletionPermit, LeaderLease, RateLimit,
-    Shard, Store, StoreError, SubscriptionChange, are_references_known, check_clock, may_delete,
+    Shard, Store, StoreError, SubscriptionChange, are_references_known, check_clock,
 };
 
 use super::hosting_helpers::{apply_pass, attach_and_lease, changed_pass, pass_version};
@@ -142,7 +142,7 @@ pub(crate) async fn each_deletion_waits_for_what_it_depends_on(store: &Store) {
             Deletion::Erasure,
             Deletion::Garbage(lease.shard),
         ] {
-            allowed.push(may_delete(store, deletion).await.unwrap().is_some());
+            allowed.push(store.permit(deletion).await.unwrap().is_ok());
         }
         allowed
     };

@@ -3,7 +3,7 @@
 use std::assert_matches;
 
 use rows::{Batch, VersionRow};
-use store::{Lease, Store, StoreError};
+use store::{Doubt, Lease, Store, StoreError};
 
 use super::hosting_helpers::{
     DEFAULT_DELETE_AT, apply_pass, attach_and_lease, changed_pass, detach, hosted_numbers,
@@ -24,7 +24,13 @@ pub(crate) async fn a_commit_queues_passes_only_in_attached_carry_spaces(store: 
         [],
         "the space is not attached"
     );
-    assert!(store.are_references_current().await.unwrap());
+    assert!(
+        !store
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::PendingPasses)
+    );
 
     let lease = attach_and_lease(store, 1, 2).await;
     let carry_space = space(2);
@@ -41,8 +47,20 @@ pub(crate) async fn a_commit_queues_passes_only_in_attached_carry_spaces(store: 
     assert_eq!(queued_passes(store, &lease).await, expected);
     let first = store.changed_passes(lease.shard, 1).await.unwrap();
     assert_eq!(first, expected[..1]);
-    assert!(!store.are_references_current().await.unwrap());
-    assert!(store.is_restore_complete().await.unwrap());
+    assert!(
+        store
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::PendingPasses)
+    );
+    assert!(
+        !store
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::SpacesToRestore)
+    );
 
     // A pass that was overwritten stays queued, and applying its old version has no effect.
     write(vec![VersionRow {
@@ -60,7 +78,13 @@ pub(crate) async fn a_commit_queues_passes_only_in_attached_carry_spaces(store: 
         apply_pass(store, &lease, &changed, None).await;
     }
     assert_eq!(queued_passes(store, &lease).await, []);
-    assert!(store.are_references_current().await.unwrap());
+    assert!(
+        !store
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::PendingPasses)
+    );
 }
 
 pub(crate) async fn a_pass_is_queued_again_when_its_body_arrives(store: &Store) {

@@ -2,8 +2,8 @@
 
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::{
-    BackedUpSpace, DecisionKey, DeletionPermit, NewSpace, PassTarget, SpacesToRestore, Store,
-    SubscriptionChange, SuspensionTarget, WriteOutcome,
+    BackedUpSpace, DecisionKey, DeletionPermit, Doubt, NewSpace, PassTarget, SpacesToRestore,
+    Store, SubscriptionChange, SuspensionTarget, WriteOutcome,
 };
 
 use super::hosting_helpers::{
@@ -50,8 +50,20 @@ pub(crate) async fn restored_spaces_stay_hosted_until_all_references_are_known(s
     assert_eq!(restored.unwrap(), 1);
     assert_eq!(hosted_numbers(store).await, [1, 6, 7, 8]);
     for number in [1, 6, 7, 8] {
-        assert!(!store.are_references_current().await.unwrap());
-        assert!(!store.is_restore_complete().await.unwrap());
+        assert!(
+            store
+                .restore_phases()
+                .await
+                .unwrap()
+                .contains(&Doubt::PendingPasses)
+        );
+        assert!(
+            store
+                .restore_phases()
+                .await
+                .unwrap()
+                .contains(&Doubt::SpacesToRestore)
+        );
         let now = u64::from(number) * 10_000;
         assert!(!store::are_references_known(store, now).await.unwrap());
         if number == 1 {
@@ -68,7 +80,13 @@ pub(crate) async fn restored_spaces_stay_hosted_until_all_references_are_known(s
             .await
             .unwrap();
     }
-    assert!(!store.are_references_current().await.unwrap());
+    assert!(
+        store
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::PendingPasses)
+    );
     assert_eq!(
         store
             .orphan_unclaimed_spaces(DeletionPermit::FOR_TESTS, 9, 9)
@@ -82,7 +100,13 @@ pub(crate) async fn restored_spaces_stay_hosted_until_all_references_are_known(s
         ..pass_target(7)
     };
     apply_pass(store, &lease, &changed_pass(1, 7, 1), Some(waiting_target)).await;
-    assert!(store.are_references_current().await.unwrap());
+    assert!(
+        !store
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::PendingPasses)
+    );
 
     assert_eq!(hosted_numbers(store).await, [1, 6, 7, 8]);
     assert_eq!(
@@ -199,7 +223,13 @@ pub(crate) async fn a_suspension_is_pending_until_the_accounts_passes_are_known(
     assert_eq!(hosted_numbers(store).await, [2, 7]);
     store.set_suspended(&target, false).await.unwrap();
     assert_eq!(hosted_numbers(store).await, [1, 2, 7]);
-    assert!(store.is_restoring().await.unwrap());
+    assert!(
+        store
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::Restoring)
+    );
 }
 
 pub(crate) async fn a_restored_suspension_is_pending_and_can_be_lifted(store: &Store) {

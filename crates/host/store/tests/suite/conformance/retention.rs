@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use minca_hosting::retention::{Cause, Ending};
 use minca_hosting::review::PassChange;
 use minca_hosting::subscription::Subscription;
-use store::{DeletionPermit, PassTarget, Store, SubscriptionChange, WriteOutcome};
+use store::{DeletionPermit, Doubt, PassTarget, Store, SubscriptionChange, WriteOutcome};
 
 use super::hosting_helpers::{
     DEFAULT_DELETE_AT, account_of, add_pass, apply_pass, attach, attach_and_lease, changed_pass,
@@ -144,7 +144,13 @@ pub(crate) async fn a_restore_defers_pauses_and_admits_every_pass_of_a_stored_sp
         add_pass(store, &lease, 2, &over_quota).await;
     }
     store.finish_restoring().await.unwrap();
-    assert!(!store.is_restoring().await.unwrap());
+    assert!(
+        !store
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::Restoring)
+    );
     store.apply_pause(&space(1)).await.unwrap();
     assert_eq!(hosted_numbers(store).await, [2, 7]);
 }

@@ -6,7 +6,7 @@ use minca_hosting::quota::PassState;
 use minca_hosting::references::Reference;
 use minca_hosting::subscription::{JsonText, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
-use store::{DeletionPermit, NewSpace, Store, StoreError, SubscriptionChange, WriteOutcome};
+use store::{DeletionPermit, Doubt, NewSpace, Store, StoreError, SubscriptionChange, WriteOutcome};
 
 use super::hosting_helpers::{
     DEFAULT_DELETE_AT, add_pass, attach_and_lease, detach, hosted_numbers, pass_target,
@@ -160,10 +160,22 @@ pub(crate) async fn a_space_known_only_from_its_subscription_backup_is_restored(
     let backups = [(subscription, Some(new_space(7)))];
     assert_eq!(store.restore_subscriptions(&backups).await.unwrap(), 1);
     assert_eq!(hosted_numbers(store).await, [7]);
-    assert!(!store.is_restore_complete().await.unwrap());
+    assert!(
+        store
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::SpacesToRestore)
+    );
     let lease = lease_for(store, space(7)).await;
     store.mark_restored(&lease, &space(7), &[]).await.unwrap();
-    assert!(store.are_references_current().await.unwrap());
+    assert!(
+        !store
+            .restore_phases()
+            .await
+            .unwrap()
+            .contains(&Doubt::PendingPasses)
+    );
     assert_eq!(
         store
             .orphan_unclaimed_spaces(DeletionPermit::FOR_TESTS, DEFAULT_DELETE_AT, 9)

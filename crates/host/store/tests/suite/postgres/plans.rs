@@ -563,7 +563,7 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
         .await
         .unwrap();
     store.has_unclaimed_spaces().await.unwrap();
-    store.are_references_current().await.unwrap();
+    store.restore_phases().await.unwrap();
     store
         .orphan_unclaimed_spaces(DeletionPermit::FOR_TESTS, 0, 3)
         .await

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::constitution::Constitution;
-use store::{BackedUpSpace, NewSpace, SpacesToRestore, SuspensionTarget};
+use store::{BackedUpSpace, Doubt, NewSpace, SpacesToRestore, SuspensionTarget};
 use testkit::eventually;
 use testkit::flaky_bucket::FlakyBucket;
 use testkit::signer::{key, space};
@@ -75,7 +75,13 @@ async fn a_suspension_takes_effect_while_the_other_restores_are_stalled() {
         }
         eventually!(store.pending_suspensions().await.unwrap().is_empty());
         assert!(!fixture.is_hosted(&own).await && !fixture.is_hosted(&account.carry).await);
-        assert!(!store.is_restore_complete().await.unwrap());
+        assert!(
+            store
+                .restore_phases()
+                .await
+                .unwrap()
+                .contains(&Doubt::SpacesToRestore)
+        );
 
         store.set_suspended(&target, false).await.unwrap();
         assert!(fixture.is_hosted(&own).await);

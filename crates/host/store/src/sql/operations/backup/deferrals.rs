@@ -241,23 +241,6 @@ impl Store {
         })
     }
 
-    /// Whether the restore of a subscription, of its ledger or of its carry space is deferred. The
-    /// database may then lack a payment or a pass.
-    pub fn is_subscription_deferred<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, bool> {
-        self.run(operation("is_subscription_deferred"), async move {
-            let key = RecordKey::subscription(id).to_string();
-            self.read_one(IS_SUBSCRIPTION_DEFERRED, &[id, &key]).await
-        })
-    }
-
-    /// Whether the database may lack passes because of a deferral. Any space that looks
-    /// unreferenced may then belong to the deferred account.
-    pub fn may_deferrals_hide_references(&self) -> StoreFuture<'_, bool> {
-        self.run(operation("may_deferrals_hide_references"), async move {
-            self.read_one(MAY_HIDE_REFERENCES, &[]).await
-        })
-    }
-
     /// Returns at most `limit` of the objects for which deferred spaces and host records wait.
     pub fn deferred_objects(&self, limit: usize) -> StoreFuture<'_, Vec<FailedObject>> {
         self.run(operation("deferred_objects"), async move {

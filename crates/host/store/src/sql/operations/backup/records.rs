@@ -10,8 +10,8 @@ use minca_record::hash::sha256;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{
-    BACKSTOP_PROGRESS, BackupFilter, BackupKind, PendingBackup, RecordKey, RecordKind, RecordRow,
-    RecordScrub, RecordState,
+    BackupFilter, BackupKind, PendingBackup, RecordKey, RecordKind, RecordRow, RecordScrub,
+    RecordState,
 };
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
@@ -175,13 +175,6 @@ impl Store {
             Ok((id, decode_row(kind, row).unwrap_or(RecordRow::Damaged)))
         };
         rows.into_iter().map(decode).collect()
-    }
-
-    /// Whether the backstop still has to compare host records with their backups. While it has to,
-    /// the database may lack ledger entries, and any record that a stale listing hid from a
-    /// restore.
-    pub async fn is_backstop_pending(&self) -> StoreResult<bool> {
-        Ok(self.host_property(BACKSTOP_PROGRESS).await?.is_some())
     }
 
     /// Returns at most `limit` pending backups after `after`, ordered by the text of their keys.

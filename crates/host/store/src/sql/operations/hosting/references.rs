@@ -19,10 +19,10 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use super::hosting_state;
-use crate::deletion_permit::DeletionPermit;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{HostingState, Lease, Shard, SpaceReferences};
+use crate::permit::DeletionPermit;
 use crate::sql::Store;
 use crate::sql::operations::spaces::strip;
 use crate::sql::param::column;
@@ -121,25 +121,6 @@ impl Store {
         })
     }
 
-    /// Returns true if no hosted space needs a restore or has unprocessed passes. While the result
-    /// is false, a space that looks unreferenced may still have a reference. Deferred spaces do not
-    /// count; see [`Self::may_deferrals_hide_references`].
-    pub fn are_references_current(&self) -> StoreFuture<'_, bool> {
-        let op = Operation::new("are_references_current", "subscriptions");
-        self.run(op, async move {
-            self.read_one(ARE_REFERENCES_CURRENT, &[]).await
-        })
-    }
-
-    /// Whether no hosted space needs a restore, apart from the deferred ones.
-    pub fn is_restore_complete(&self) -> StoreFuture<'_, bool> {
-        let op = Operation::new("is_restore_complete", "subscriptions");
-        self.run(
-            op,
-            async move { self.read_one(IS_RESTORE_COMPLETE, &[]).await },
-        )
-    }
-
     /// Whether any restored space is still hosted without a subscription that references it.
     pub fn has_unclaimed_spaces(&self) -> StoreFuture<'_, bool> {
         let op = Operation::new("has_unclaimed_spaces", "subscriptions");
@@ -151,7 +132,7 @@ impl Store {
 
     /// Stops hosting at most `limit` restored spaces that no subscription has referenced since
     /// their restore, and returns their number. Does nothing while any carry space needs a restore
-    /// or has unprocessed passes. Unlike [`Self::are_references_current`], this check also covers
+    /// or has unprocessed passes. Unlike [`crate::Doubt::PendingPasses`], this check also covers
     /// carry spaces that are not hosted at present.
     ///
     /// The spaces are retained until `delete_at` (seconds since 1970), or until the latest deletion

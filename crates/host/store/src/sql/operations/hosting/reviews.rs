@@ -268,7 +268,8 @@ impl Store {
     /// bring back old ones, whose deadlines are earlier than those that users were last given. The
     /// new reviews set new deadlines.
     ///
-    /// Afterwards, [`Self::is_restoring`] returns true until [`Self::finish_restoring`] is called.
+    /// The host is then [restoring](crate::Doubt::Restoring) until [`Self::finish_restoring`]. Only a
+    /// suspension pauses a carry space meanwhile, and a pass for a stored space needs no quota.
     pub async fn reset_reviews(&self) -> StoreResult<()> {
         let op = Operation::new("reset_reviews", "maintenance");
         let begin = async move {
@@ -287,17 +288,6 @@ impl Store {
         let sql = "DELETE FROM shared_space_limits WHERE space > $1 AND space <= $2";
         let limits = Pages::<Vec<u8>>::new(self, op, page_end!("shared_space_limits", "space"));
         limits.write_all(sql, &[]).await.map(drop)
-    }
-
-    /// Whether the table of passes may still be incomplete after a restore. While it may be, only a
-    /// suspension pauses a carry space, no pass is withheld, and a pass for a stored space does not
-    /// wait for quota.
-    pub fn is_restoring(&self) -> StoreFuture<'_, bool> {
-        let op = Operation::new("is_restoring", "maintenance");
-        self.run(op, async move {
-            let sql = "SELECT EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')";
-            self.read_one(sql, &[]).await
-        })
     }
 
     /// Records that all passes have been processed after a restore. Also clears `reviewed_policy`,

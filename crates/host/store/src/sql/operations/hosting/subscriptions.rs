@@ -15,13 +15,13 @@ use super::attachments::{
 use super::hosting_state::InitialContents;
 use super::subscription_row::{self, BY_CARRY_SPACE, select_subscriptions, subscription_columns};
 use super::{ledger, reviews};
-use crate::deletion_permit::DeletionPermit;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{
     AcceptedRequest, NewSpace, RecordKey, RetainingSubscription, SubscriptionChange,
     SubscriptionMatch, SubscriptionWithNotice, WriteOutcome,
 };
+use crate::permit::DeletionPermit;
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;

@@ -10,13 +10,13 @@ use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 
 use super::decisions;
-use crate::deletion_permit::DeletionPermit;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{
     ChangeKind, DecisionContent, DecisionKey, ErasedRecipient, ErasedSpace, ErasedSubscription,
     Erasure, ErasurePlan, KeepReason, PlannedSpace, RecordKey,
 };
+use crate::permit::DeletionPermit;
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::operations::backup::records;

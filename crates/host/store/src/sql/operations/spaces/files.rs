@@ -8,11 +8,11 @@ use minca_record::files::{FileId, FileRef};
 use rows::{PendingFile, PendingFiles, part_bytes};
 
 use crate::codec;
-use crate::deletion_permit::DeletionPermit;
 use crate::error::{StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Backup, Read};
 use crate::model::{DroppedFile, FetchingSpace, FileUpload, KeptFile, Lease, Shard, StoredFile};
+use crate::permit::DeletionPermit;
 use crate::sql::Store;
 use crate::sql::backup_writes::close_writers;
 use crate::sql::commit::files::{Stage, counted_bytes};

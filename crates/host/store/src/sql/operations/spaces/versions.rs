@@ -12,12 +12,12 @@ use minca_sync::shallow::Depth;
 use rows::{Extent, LoadSize, OpenedSpace, RecordRow, RowQuery, RowSet, StoredVersion};
 
 use crate::codec;
-use crate::deletion_permit::DeletionPermit;
 use crate::error::{BatchError, StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Commit, Read};
 use crate::model::{Bounded, CarrySpaceState, Lease, SMALL_CONSTITUTION_BYTES, Shard, SpaceBatch};
 use crate::packing::pack_key;
+use crate::permit::DeletionPermit;
 use crate::sql::Store;
 use crate::sql::backend::LockPolicy;
 use crate::sql::commit::{self, waiting};
