@@ -1,7 +1,8 @@
 //! Spaces out the checkpoints of a cluster's processes, so that they share them.
 
-use crate::error::StoreFuture;
-use crate::middleware::Operation;
+use store_macros::operation;
+
+use crate::error::{StoreFuture, StoreResult};
 use crate::model::{CheckpointTurn, Milestone};
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
@@ -44,20 +45,17 @@ impl_from_row!(CheckpointTurn {
 
 impl Store {
     /// Reads the state of the checkpoints.
-    pub fn checkpoint_turn(&self) -> StoreFuture<'_, CheckpointTurn> {
-        self.run(Operation::new("checkpoint_turn", "recovery"), async move {
-            let params: Params = &[&Milestone::BucketCheckpoint.name(), &LAST_TURN];
-            self.read_one(READ, params).await
-        })
+    #[operation("recovery")]
+    pub async fn checkpoint_turn(&self) -> StoreResult<CheckpointTurn> {
+        let params: Params = &[&Milestone::BucketCheckpoint.name(), &LAST_TURN];
+        self.read_one(READ, params).await
     }
 
     /// Takes a free turn. Returns false if another process has been faster.
-    pub fn claim_checkpoint_turn(&self, turn: CheckpointTurn) -> StoreFuture<'_, bool> {
-        let op = Operation::new("claim_checkpoint_turn", "recovery");
-        self.run(op, async move {
-            let params: Params = &[&LAST_TURN, &turn.now.to_string(), &turn.last_at.to_string()];
-            Ok(self.write(CLAIM, params).await? == 1)
-        })
+    #[operation("recovery")]
+    pub async fn claim_checkpoint_turn(&self, turn: CheckpointTurn) -> StoreResult<bool> {
+        let params: Params = &[&LAST_TURN, &turn.now.to_string(), &turn.last_at.to_string()];
+        Ok(self.write(CLAIM, params).await? == 1)
     }
 
     /// Relies on a checkpoint that another process has written. Fails after a rollback.

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use minca_record::content_id::ContentId;
+use store_macros::operation;
 
 use crate::codec;
-use crate::error::StoreFuture;
-use crate::middleware::Operation;
-use crate::middleware::OperationKind::{Backup, Read};
+use crate::error::StoreResult;
 use crate::model::{Lease, SegmentKey, SegmentReplacement, Shard};
 use crate::sql::Store;
 use crate::sql::backup_writes::{BackupChange, join_last_writer, may_inherit_writer};
@@ -58,93 +57,67 @@ impl Store {
     /// Returns at most `limit` spaces that have needed compaction for at least `min_age`, oldest
     /// first. A space needs compaction after a body was dropped, after many small segments were
     /// written, or if an earlier owner of its shard may have left unrecorded segments.
-    pub fn spaces_to_compact(
+    #[operation("maintenance", Read)]
+    pub async fn spaces_to_compact(
         &self,
         shard: Shard,
         min_age: Duration,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<ContentId>> {
-        let op = Operation::new("spaces_to_compact", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            let params: Params = &[&shard, &codec::to_milliseconds(min_age), &limit];
-            self.read_all(TO_COMPACT, params).await
-        })
+    ) -> StoreResult<Vec<ContentId>> {
+        let params: Params = &[&shard, &codec::to_milliseconds(min_age), &limit];
+        self.read_all(TO_COMPACT, params).await
     }
 
     /// Whether the space's segments in the bucket may differ from their rows in the database. That
     /// is the case after a takeover or a restore, and when a scrub has found a difference.
     /// [`Self::mark_compacted`] clears this state.
-    pub fn needs_listing<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("needs_listing", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            let found = self
-                .read_optional(NEEDS_LISTING, &[space, &lease.term])
-                .await?;
-            Ok(found.unwrap_or(true))
-        })
+    #[operation("maintenance", Read)]
+    pub async fn needs_listing(&self, lease: &Lease, space: &ContentId) -> StoreResult<bool> {
+        let found = self
+            .read_optional(NEEDS_LISTING, &[space, &lease.term])
+            .await?;
+        Ok(found.unwrap_or(true))
     }
 
     /// Returns versions whose dropped bodies a segment may still contain.
-    pub fn dropped_bodies<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
-        let op = Operation::new("dropped_bodies", "maintenance").with_kind(Read);
-        self.run(
-            op,
-            async move { self.read_all(DROPPED_BODIES, &[space]).await },
-        )
+    #[operation("maintenance", Read)]
+    pub async fn dropped_bodies(&self, space: &ContentId) -> StoreResult<Vec<ContentId>> {
+        self.read_all(DROPPED_BODIES, &[space]).await
     }
 
     /// Returns stripped versions ([`Store::strip`](crate::Store::strip)) that a segment may still
     /// contain.
-    pub fn removed_versions<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
-        let op = Operation::new("removed_versions", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            self.read_all(REMOVED_VERSIONS, &[space]).await
-        })
+    #[operation("maintenance", Read)]
+    pub async fn removed_versions(&self, space: &ContentId) -> StoreResult<Vec<ContentId>> {
+        self.read_all(REMOVED_VERSIONS, &[space]).await
     }
 
     /// Atomically records uploaded segments in place of old ones. [`Self::replaced_segments`] then
     /// returns the old segments, so that they can be deleted.
-    pub fn replace_segments<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-        replacement: &'a SegmentReplacement,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("replace_segments", "maintenance").with_kind(Backup);
-        self.run(op, async move {
-            let change = BackupChange::Replaced(replacement.clone());
-            self.change_backup(lease, space, change).await.map(drop)
-        })
+    #[operation("maintenance", Backup)]
+    pub async fn replace_segments(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        replacement: &SegmentReplacement,
+    ) -> StoreResult<()> {
+        let change = BackupChange::Replaced(replacement.clone());
+        self.change_backup(lease, space, change).await.map(drop)
     }
 
     /// Returns segments that compaction has superseded and that must be deleted from the bucket.
-    pub fn replaced_segments<'a>(
-        &'a self,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, Vec<SegmentKey>> {
-        let op = Operation::new("replaced_segments", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            self.read_all(REPLACED_SEGMENTS, &[space]).await
-        })
+    #[operation("maintenance", Read)]
+    pub async fn replaced_segments(&self, space: &ContentId) -> StoreResult<Vec<SegmentKey>> {
+        self.read_all(REPLACED_SEGMENTS, &[space]).await
     }
 
     /// Records that compaction has deleted the space's replaced segments from the bucket. The space
     /// stays queued for compaction if more bodies were dropped or versions stripped while the
     /// compaction ran.
-    pub fn mark_compacted<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("mark_compacted", "maintenance").with_kind(Backup);
-        self.run(op, async move {
-            self.change_backup(lease, space, BackupChange::Compacted)
-                .await
-                .map(drop)
-        })
+    #[operation("maintenance", Backup)]
+    pub async fn mark_compacted(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+        self.change_backup(lease, space, BackupChange::Compacted)
+            .await
+            .map(drop)
     }
 }

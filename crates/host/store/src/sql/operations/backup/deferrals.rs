@@ -5,11 +5,10 @@
 
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
+use store_macros::operation;
 
 use super::{quarantine, recovery, restore};
-use crate::error::{StoreFuture, StoreResult};
-use crate::middleware::Operation;
-use crate::middleware::OperationKind::{Read, Space};
+use crate::error::StoreResult;
 use crate::model::{
     BackedUpSpace, ChangeKind, DeferredPart, DeferredSpace, FailedObject, Lease, RecordKey,
     RecordKind, Shard, SpacesToRestore,
@@ -90,41 +89,35 @@ impl_from_row!(Revisions {
 impl Store {
     /// Records that the restore of a space waits for `object`. The space need not have a row. If it
     /// has one, the row is scheduled for restore.
-    pub fn defer_space<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
+    #[operation("recovery", Space)]
+    pub async fn defer_space(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
         part: DeferredPart,
-        object: &'a FailedObject,
-    ) -> StoreFuture<'a, ()> {
-        self.run(operation("defer_space").with_kind(Space), async move {
-            let leases = std::slice::from_ref(lease);
-            let mut tx = self.begin_merge(leases, &[*space]).await?;
-            let lacks_metadata = part == DeferredPart::Metadata;
-            let FailedObject { key, cause } = object;
-            let params: Params = &[space, &lease.shard, &lacks_metadata, key, cause];
-            tx.execute(DEFER_SPACE, params).await?;
-            tx.execute(REQUIRE_RESTORE, &[space]).await?;
-            tx.commit().await
-        })
+        object: &FailedObject,
+    ) -> StoreResult<()> {
+        let leases = std::slice::from_ref(lease);
+        let mut tx = self.begin_merge(leases, &[*space]).await?;
+        let lacks_metadata = part == DeferredPart::Metadata;
+        let FailedObject { key, cause } = object;
+        let params: Params = &[space, &lease.shard, &lacks_metadata, key, cause];
+        tx.execute(DEFER_SPACE, params).await?;
+        tx.execute(REQUIRE_RESTORE, &[space]).await?;
+        tx.commit().await
     }
 
     /// Returns what the restore of a space waits for, if the space is deferred.
-    pub fn deferred_space<'a>(
-        &'a self,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, Option<DeferredSpace>> {
-        self.run(operation("deferred_space").with_kind(Read), async move {
-            let sql = "SELECT lacks_metadata, object, cause FROM deferred_spaces WHERE id = $1";
-            self.read_optional(sql, &[space]).await
-        })
+    #[operation("recovery", Read)]
+    pub async fn deferred_space(&self, space: &ContentId) -> StoreResult<Option<DeferredSpace>> {
+        let sql = "SELECT lacks_metadata, object, cause FROM deferred_spaces WHERE id = $1";
+        self.read_optional(sql, &[space]).await
     }
 
     /// Returns at most `limit` deferred spaces of a shard. [`Store::spaces_to_restore`] omits them.
-    pub fn deferred_spaces(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ContentId>> {
-        self.run(operation("deferred_spaces").with_kind(Read), async move {
-            self.read_all(IN_SHARD, &[&shard, &limit]).await
-        })
+    #[operation("recovery", Read)]
+    pub async fn deferred_spaces(&self, shard: Shard, limit: usize) -> StoreResult<Vec<ContentId>> {
+        self.read_all(IN_SHARD, &[&shard, &limit]).await
     }
 
     /// Merges the metadata backup of a deferred space, and schedules the space's restore,
@@ -134,124 +127,111 @@ impl Store {
     /// The backup is compared with the row as it was when the space was deferred. Changes of the
     /// space's references have raised the row's revision since, but no peer could change its read
     /// key.
-    pub fn merge_deferred_metadata<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
+    #[operation("recovery", Space)]
+    pub async fn merge_deferred_metadata(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
         backup: Option<BackedUpSpace>,
-    ) -> StoreFuture<'a, ()> {
-        let op = operation("merge_deferred_metadata").with_kind(Space);
-        self.run(op, async move {
-            let leases = std::slice::from_ref(lease);
-            let mut tx = self.begin_merge(leases, &[*space]).await?;
-            let row: Option<Revisions> = tx.fetch_optional(REVISIONS, &[space]).await?;
-            let sql = "SELECT revision FROM tombstones WHERE digest = $1";
-            let deleted_below = tx
-                .fetch_optional(sql, &[&tombstones::digest(space)])
-                .await?;
+    ) -> StoreResult<()> {
+        let leases = std::slice::from_ref(lease);
+        let mut tx = self.begin_merge(leases, &[*space]).await?;
+        let row: Option<Revisions> = tx.fetch_optional(REVISIONS, &[space]).await?;
+        let sql = "SELECT revision FROM tombstones WHERE digest = $1";
+        let deleted_below = tx
+            .fetch_optional(sql, &[&tombstones::digest(space)])
+            .await?;
 
-            if let Some(mut backup) = backup.filter(|backup| Some(backup.revision) >= deleted_below)
+        if let Some(mut backup) = backup.filter(|backup| Some(backup.revision) >= deleted_below) {
+            let mut is_rewritten = false;
+            if let Some(row) = row
+                && row.deferred_revision != Some(row.revision)
+                && row.deferred_revision < Some(backup.revision)
             {
-                let mut is_rewritten = false;
-                if let Some(row) = row
-                    && row.deferred_revision != Some(row.revision)
-                    && row.deferred_revision < Some(backup.revision)
-                {
-                    // Both the row and the backup have changed, so the result is newer than either.
-                    backup.revision = backup.revision.max(row.revision) + 1;
-                    backup.by_operator |= row.by_operator;
-                    is_rewritten = true;
-                }
-
-                let backups = [backup];
-                if !recovery::update_stale(&mut tx, &backups).await?.is_empty() {
-                    // The space was hosted again after the deletion that its row shows.
-                    let sql = "SELECT space FROM spaces WHERE id = $1";
-                    let number = tx.fetch_one(sql, &[space]).await?;
-                    quarantine::move_to_quarantine(&mut tx, space, number).await?;
-                }
-                restore::schedule(&mut tx, &backups, SpacesToRestore::UnknownAndKept).await?;
-                if is_rewritten {
-                    let sql = "UPDATE spaces SET backup_revision = 0 WHERE id = $1";
-                    tx.execute(sql, &[space]).await?;
-                }
+                // Both the row and the backup have changed, so the result is newer than either.
+                backup.revision = backup.revision.max(row.revision) + 1;
+                backup.by_operator |= row.by_operator;
+                is_rewritten = true;
             }
 
-            tx.execute(REQUIRE_RESTORE, &[space]).await?;
-            tx.execute(METADATA_MERGED, &[space]).await?;
-            end_if_restored(&mut tx, space).await?;
-            // The owner may have to write the metadata backup, or to delete the space.
-            outbox::enqueue(&mut tx, &[*space], ChangeKind::Reset).await?;
-            tx.commit().await
-        })
+            let backups = [backup];
+            if !recovery::update_stale(&mut tx, &backups).await?.is_empty() {
+                // The space was hosted again after the deletion that its row shows.
+                let sql = "SELECT space FROM spaces WHERE id = $1";
+                let number = tx.fetch_one(sql, &[space]).await?;
+                quarantine::move_to_quarantine(&mut tx, space, number).await?;
+            }
+            restore::schedule(&mut tx, &backups, SpacesToRestore::UnknownAndKept).await?;
+            if is_rewritten {
+                let sql = "UPDATE spaces SET backup_revision = 0 WHERE id = $1";
+                tx.execute(sql, &[space]).await?;
+            }
+        }
+
+        tx.execute(REQUIRE_RESTORE, &[space]).await?;
+        tx.execute(METADATA_MERGED, &[space]).await?;
+        end_if_restored(&mut tx, space).await?;
+        // The owner may have to write the metadata backup, or to delete the space.
+        outbox::enqueue(&mut tx, &[*space], ChangeKind::Reset).await?;
+        tx.commit().await
     }
 
     /// Ends the deferral of a space that no longer needs a restore, for example because it is being
     /// deleted. [`Store::mark_restored`] ends the deferral of a restored space.
-    pub fn end_space_deferral<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, ()> {
-        self.run(operation("end_space_deferral"), async move {
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            end_if_restored(&mut tx, space).await?;
-            tx.commit().await
-        })
+    #[operation("recovery")]
+    pub async fn end_space_deferral(&self, space: &ContentId) -> StoreResult<()> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        end_if_restored(&mut tx, space).await?;
+        tx.commit().await
     }
 
     /// Records that the merge of the host record `key` waits for `object`.
-    pub fn defer_record<'a>(
-        &'a self,
-        key: &'a RecordKey,
-        object: &'a FailedObject,
-    ) -> StoreFuture<'a, ()> {
-        self.run(operation("defer_record"), async move {
-            let params: Params = &[&key.to_string(), &object.key, &object.cause];
-            self.write(DEFER_RECORD, params).await.map(drop)
-        })
+    #[operation("recovery")]
+    pub async fn defer_record(&self, key: &RecordKey, object: &FailedObject) -> StoreResult<()> {
+        let params: Params = &[&key.to_string(), &object.key, &object.cause];
+        self.write(DEFER_RECORD, params).await.map(drop)
     }
 
     /// Returns at most `limit` deferred host records. Skips the records of kinds that only a newer
     /// release knows.
-    pub fn deferred_records(&self, limit: usize) -> StoreFuture<'_, Vec<RecordKey>> {
-        self.run(operation("deferred_records"), async move {
-            let sql = "SELECT key FROM deferred_records ORDER BY key LIMIT $1";
-            let keys: Vec<String> = self.read_all(sql, &[&limit]).await?;
-            Ok(keys.iter().flat_map(|key| RecordKey::parse(key)).collect())
-        })
+    #[operation("recovery")]
+    pub async fn deferred_records(&self, limit: usize) -> StoreResult<Vec<RecordKey>> {
+        let sql = "SELECT key FROM deferred_records ORDER BY key LIMIT $1";
+        let keys: Vec<String> = self.read_all(sql, &[&limit]).await?;
+        Ok(keys.iter().flat_map(|key| RecordKey::parse(key)).collect())
     }
 
     /// Records that the deferred host record `key` is merged.
-    pub fn end_record_deferral<'a>(&'a self, key: &'a RecordKey) -> StoreFuture<'a, ()> {
-        self.run(operation("end_record_deferral"), async move {
-            let mut tx = self.begin_hosting().await?;
-            let sql = "DELETE FROM deferred_records WHERE key = $1";
-            tx.execute(sql, &[&key.to_string()]).await?;
-            if key.kind == RecordKind::Subscription {
-                // The reviews during the deferral have left out its notices.
-                let params: Params = &[&key.id, &None::<ContentId>];
-                tx.execute(reviews::REQUEST, params).await?;
-            }
-            tx.commit().await
-        })
+    #[operation("recovery")]
+    pub async fn end_record_deferral(&self, key: &RecordKey) -> StoreResult<()> {
+        let mut tx = self.begin_hosting().await?;
+        let sql = "DELETE FROM deferred_records WHERE key = $1";
+        tx.execute(sql, &[&key.to_string()]).await?;
+        if key.kind == RecordKind::Subscription {
+            // The reviews during the deferral have left out its notices.
+            let params: Params = &[&key.id, &None::<ContentId>];
+            tx.execute(reviews::REQUEST, params).await?;
+        }
+        tx.commit().await
     }
 
     /// Whether the merge of the host record `key` is deferred.
-    pub fn is_record_deferred<'a>(&'a self, key: &'a RecordKey) -> StoreFuture<'a, bool> {
-        self.run(operation("is_record_deferred"), async move {
-            let sql = "SELECT EXISTS (SELECT 1 FROM deferred_records WHERE key = $1)";
-            self.read_one(sql, &[&key.to_string()]).await
-        })
+    #[operation("recovery")]
+    pub async fn is_record_deferred(&self, key: &RecordKey) -> StoreResult<bool> {
+        let sql = "SELECT EXISTS (SELECT 1 FROM deferred_records WHERE key = $1)";
+        self.read_one(sql, &[&key.to_string()]).await
     }
 
     /// Returns at most `limit` of the objects for which deferred spaces and host records wait.
-    pub fn deferred_objects(&self, limit: usize) -> StoreFuture<'_, Vec<FailedObject>> {
-        self.run(operation("deferred_objects"), async move {
-            let sql = "SELECT object, cause FROM deferred_spaces ORDER BY id LIMIT $1";
-            let mut objects: Vec<FailedObject> = self.read_all(sql, &[&limit]).await?;
+    #[operation("recovery")]
+    pub async fn deferred_objects(&self, limit: usize) -> StoreResult<Vec<FailedObject>> {
+        let sql = "SELECT object, cause FROM deferred_spaces ORDER BY id LIMIT $1";
+        let mut objects: Vec<FailedObject> = self.read_all(sql, &[&limit]).await?;
 
-            let sql = "SELECT object, cause FROM deferred_records ORDER BY key LIMIT $1";
-            let remaining = limit - objects.len();
-            objects.extend(self.read_all::<FailedObject>(sql, &[&remaining]).await?);
-            Ok(objects)
-        })
+        let sql = "SELECT object, cause FROM deferred_records ORDER BY key LIMIT $1";
+        let remaining = limit - objects.len();
+        objects.extend(self.read_all::<FailedObject>(sql, &[&remaining]).await?);
+        Ok(objects)
     }
 }
 
@@ -287,8 +267,4 @@ impl FromRow for DeferredSpace {
         let object = FailedObject::from_row(row)?;
         Ok(DeferredSpace { part, object })
     }
-}
-
-fn operation(name: &'static str) -> Operation {
-    Operation::new(name, "recovery")
 }

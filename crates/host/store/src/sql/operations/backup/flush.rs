@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use minca_record::content_id::ContentId;
 use rows::StoredVersion;
+use store_macros::operation;
 
 use crate::codec;
-use crate::error::{StoreError, StoreFuture, StoreResult};
-use crate::middleware::Operation;
-use crate::middleware::OperationKind::{Backup, Read, Space};
+use crate::error::{StoreError, StoreResult};
 use crate::model::{
     BackupLag, FlushBacklog, HostedSpace, Lease, PendingMetadata, SegmentKey, SegmentRow, Shard,
     StoreWriter,
@@ -191,203 +190,170 @@ const SEGMENT_KEYS: &str = "SELECT g.writer, g.counter, g.name
 /// Metadata backups, and flushing versions to segments.
 impl Store {
     /// Returns at most `limit` spaces whose metadata backups must be written or deleted.
-    pub fn pending_metadata_backups(
+    #[operation("backup", Read)]
+    pub async fn pending_metadata_backups(
         &self,
         shard: Shard,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<PendingMetadata>> {
-        let op = Operation::new("pending_metadata_backups", "backup").with_kind(Read);
-        self.run(op, async move {
-            self.read_all(PENDING_METADATA_OF_SHARD, &[&shard, &limit])
-                .await
-        })
+    ) -> StoreResult<Vec<PendingMetadata>> {
+        self.read_all(PENDING_METADATA_OF_SHARD, &[&shard, &limit])
+            .await
     }
 
     /// Returns the space's row, if its metadata backup must be written or deleted.
-    pub fn pending_metadata_backup<'a>(
-        &'a self,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, Option<PendingMetadata>> {
-        let op = Operation::new("pending_metadata_backup", "backup").with_kind(Read);
-        self.run(op, async move {
-            self.read_optional(PENDING_METADATA_OF_SPACE, &[space])
-                .await
-        })
+    #[operation("backup", Read)]
+    pub async fn pending_metadata_backup(
+        &self,
+        space: &ContentId,
+    ) -> StoreResult<Option<PendingMetadata>> {
+        self.read_optional(PENDING_METADATA_OF_SPACE, &[space])
+            .await
     }
 
     /// Records the revision at which a space's metadata backup was written or deleted.
-    pub fn mark_metadata_backed_up<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
+    #[operation("backup", Space)]
+    pub async fn mark_metadata_backed_up(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
         revision: u64,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("mark_metadata_backed_up", "backup").with_kind(Space);
-        self.run(op, async move {
-            let begun = self.begin_for_space(lease, space).await;
-            if matches!(begun, Err(StoreError::Fenced)) {
-                self.write(INVALIDATE_METADATA, &[space, &revision]).await?;
-            }
-            let (mut tx, number) = begun?;
-            let sql = "UPDATE spaces SET backup_revision = $2 WHERE space = $1";
-            tx.execute(sql, &[&number, &revision]).await?;
-            tx.commit().await
-        })
+    ) -> StoreResult<()> {
+        let begun = self.begin_for_space(lease, space).await;
+        if matches!(begun, Err(StoreError::Fenced)) {
+            self.write(INVALIDATE_METADATA, &[space, &revision]).await?;
+        }
+        let (mut tx, number) = begun?;
+        let sql = "UPDATE spaces SET backup_revision = $2 WHERE space = $1";
+        tx.execute(sql, &[&number, &revision]).await?;
+        tx.commit().await
     }
 
     /// Returns at most `limit` spaces with unflushed versions or bodies, oldest first.
-    pub fn spaces_to_flush(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ContentId>> {
-        let op = Operation::new("spaces_to_flush", "backup").with_kind(Read);
-        self.run(op, async move {
-            self.read_all(TO_FLUSH, &[&shard, &limit]).await
-        })
+    #[operation("backup", Read)]
+    pub async fn spaces_to_flush(&self, shard: Shard, limit: usize) -> StoreResult<Vec<ContentId>> {
+        self.read_all(TO_FLUSH, &[&shard, &limit]).await
     }
 
     /// Returns the backup lag of `shards`. The number of files to fetch is counted only up to
     /// `max_files`. Apart from that count, the query's cost does not grow with the backlog.
-    pub fn backup_lag<'a>(
-        &'a self,
-        shards: &'a [Shard],
-        max_files: usize,
-    ) -> StoreFuture<'a, BackupLag> {
-        let op = Operation::new("backup_lag", "backup").with_kind(Read);
-        self.run(op, async move {
-            let lag = self.read_optional(LAG, &[&shards, &max_files]).await?;
-            Ok(lag.unwrap_or_default())
-        })
+    #[operation("backup", Read)]
+    pub async fn backup_lag(&self, shards: &[Shard], max_files: usize) -> StoreResult<BackupLag> {
+        let lag = self.read_optional(LAG, &[&shards, &max_files]).await?;
+        Ok(lag.unwrap_or_default())
     }
 
     /// Returns the space's unflushed versions in commit order, up to a total of `max_bytes`. The
     /// first version is returned even if it is larger. Some versions may be
     /// [damaged](StoredVersion::is_damaged), so a flush must call [`Store::versions_to_flush`]
     /// instead, which leaves those out.
-    pub fn unflushed_versions<'a>(
-        &'a self,
-        space: &'a ContentId,
+    #[operation("backup", Read)]
+    pub async fn unflushed_versions(
+        &self,
+        space: &ContentId,
         max_bytes: usize,
-    ) -> StoreFuture<'a, Vec<StoredVersion>> {
-        let op = Operation::new("unflushed_versions", "backup").with_kind(Read);
-        self.run(op, async move {
+    ) -> StoreResult<Vec<StoredVersion>> {
+        let numbered = self
+            .backend
+            .bulk_reads()
+            .unflushed_versions(space, max_bytes)
+            .await?;
+        Ok(numbered.into_iter().map(|(_, version)| version).collect())
+    }
+
+    /// Like [`Store::unflushed_versions`], but takes damaged versions out of the flush queue, so
+    /// that they do not block the intact ones. Calls `on_damage` before removing any.
+    #[operation("backup", Read, name = "unflushed_versions")]
+    pub async fn versions_to_flush(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        max_bytes: usize,
+        on_damage: &(dyn Fn() + Sync),
+    ) -> StoreResult<Vec<StoredVersion>> {
+        loop {
             let numbered = self
                 .backend
                 .bulk_reads()
                 .unflushed_versions(space, max_bytes)
                 .await?;
-            Ok(numbered.into_iter().map(|(_, version)| version).collect())
-        })
-    }
-
-    /// Like [`Store::unflushed_versions`], but takes damaged versions out of the flush queue, so
-    /// that they do not block the intact ones. Calls `on_damage` before removing any.
-    pub fn versions_to_flush<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-        max_bytes: usize,
-        on_damage: &'a (dyn Fn() + Sync),
-    ) -> StoreFuture<'a, Vec<StoredVersion>> {
-        let op = Operation::new("unflushed_versions", "backup").with_kind(Read);
-        self.run(op, async move {
-            loop {
-                let numbered = self
-                    .backend
-                    .bulk_reads()
-                    .unflushed_versions(space, max_bytes)
-                    .await?;
-                // Identify the damaged versions by row number and not by id, because the damage may
-                // be in the id.
-                let damaged = numbered.iter().filter(|(_, version)| version.is_damaged());
-                let damaged: Vec<i64> = damaged.map(|(no, _)| *no).collect();
-                if damaged.is_empty() {
-                    return Ok(numbered.into_iter().map(|(_, version)| version).collect());
-                }
-                on_damage();
-                let (mut tx, number) = self.begin_for_space(lease, space).await?;
-                tx.execute(DEQUEUE, &[&number, &damaged]).await?;
-                tx.execute(REFRESH_UNFLUSHED_SINCE, &[&number]).await?;
-                tx.commit().await?;
+            // Identify the damaged versions by row number and not by id, because the damage may
+            // be in the id.
+            let damaged = numbered.iter().filter(|(_, version)| version.is_damaged());
+            let damaged: Vec<i64> = damaged.map(|(no, _)| *no).collect();
+            if damaged.is_empty() {
+                return Ok(numbered.into_iter().map(|(_, version)| version).collect());
             }
-        })
+            on_damage();
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            tx.execute(DEQUEUE, &[&number, &damaged]).await?;
+            tx.execute(REFRESH_UNFLUSHED_SINCE, &[&number]).await?;
+            tx.commit().await?;
+        }
     }
 
     /// Returns the row numbers of a space's first and last unflushed version, and the size of the
     /// first, without reading the versions' contents. Returns `None` if every version is flushed.
-    pub fn flush_backlog<'a>(
-        &'a self,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, Option<FlushBacklog>> {
-        let op = Operation::new("flush_backlog", "backup").with_kind(Read);
-        self.run(
-            op,
-            async move { self.read_optional(BACKLOG, &[space]).await },
-        )
+    #[operation("backup", Read)]
+    pub async fn flush_backlog(&self, space: &ContentId) -> StoreResult<Option<FlushBacklog>> {
+        self.read_optional(BACKLOG, &[space]).await
     }
 
     /// Returns the space's store writer for this lease's term. After a
     /// [handover](Self::hand_over_leases), the term inherits the previous term's store writer,
     /// unless a bucket request of that term may still take effect. A term that has no store writer
     /// and inherits none gets a new one with the id `new_id`.
-    pub fn store_writer<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
+    #[operation("backup", Backup)]
+    pub async fn store_writer(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
         new_id: [u8; 16],
-    ) -> StoreFuture<'a, StoreWriter> {
-        let op = Operation::new("store_writer", "backup").with_kind(Backup);
-        self.run(op, async move {
-            let writer = self.change_backup(lease, space, BackupChange::Writer(new_id));
-            required(writer.await?)
-        })
+    ) -> StoreResult<StoreWriter> {
+        let writer = self.change_backup(lease, space, BackupChange::Writer(new_id));
+        required(writer.await?)
     }
 
     /// Returns the ids of the space's store writers, for all terms known to this database.
-    pub fn store_writers<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<[u8; 16]>> {
-        let op = Operation::new("store_writers", "backup").with_kind(Read);
-        self.run(op, async move { self.read_all(WRITERS, &[space]).await })
+    #[operation("backup", Read)]
+    pub async fn store_writers(&self, space: &ContentId) -> StoreResult<Vec<[u8; 16]>> {
+        self.read_all(WRITERS, &[space]).await
     }
 
     /// Records that `host/writers/…` in the bucket lists the store writer.
-    pub fn mark_writer_announced<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
+    #[operation("backup", Backup)]
+    pub async fn mark_writer_announced(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
         writer: [u8; 16],
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("mark_writer_announced", "backup").with_kind(Backup);
-        self.run(op, async move {
-            self.change_backup(lease, space, BackupChange::Announced(writer))
-                .await
-                .map(drop)
-        })
+    ) -> StoreResult<()> {
+        self.change_backup(lease, space, BackupChange::Announced(writer))
+            .await
+            .map(drop)
     }
 
     /// Records an uploaded segment and marks its versions as flushed.
-    pub fn record_segment<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-        segment: &'a SegmentRow,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("record_segment", "backup").with_kind(Backup);
-        self.run(op, async move {
-            let change = BackupChange::Flushed(segment.clone());
-            self.change_backup(lease, space, change).await.map(drop)
-        })
+    #[operation("backup", Backup)]
+    pub async fn record_segment(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        segment: &SegmentRow,
+    ) -> StoreResult<()> {
+        let change = BackupChange::Flushed(segment.clone());
+        self.change_backup(lease, space, change).await.map(drop)
     }
 
     /// Returns a space's recorded segments, ordered by store writer and counter.
-    pub fn segments<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<SegmentRow>> {
-        let op = Operation::new("segments", "backup").with_kind(Read);
-        self.run(op, async move { self.read_all(SEGMENTS, &[space]).await })
+    #[operation("backup", Read)]
+    pub async fn segments(&self, space: &ContentId) -> StoreResult<Vec<SegmentRow>> {
+        self.read_all(SEGMENTS, &[space]).await
     }
 
     /// Like [`Self::segments`], but returns only the keys.
-    pub fn segment_keys<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<SegmentKey>> {
-        let op = Operation::new("segment_keys", "backup").with_kind(Read);
-        self.run(
-            op,
-            async move { self.read_all(SEGMENT_KEYS, &[space]).await },
-        )
+    #[operation("backup", Read)]
+    pub async fn segment_keys(&self, space: &ContentId) -> StoreResult<Vec<SegmentKey>> {
+        self.read_all(SEGMENT_KEYS, &[space]).await
     }
 }
 

@@ -5,10 +5,9 @@
 use minca_record::content_id::ContentId;
 use minca_record::hash::sha256;
 use rows::StoredVersion;
+use store_macros::operation;
 
-use crate::error::{StoreFuture, StoreResult};
-use crate::middleware::Operation;
-use crate::middleware::OperationKind::{Read, Space};
+use crate::error::StoreResult;
 use crate::model::{ChangeKind, Lease, QuarantineCursor, SegmentKey, SegmentRow};
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
@@ -160,30 +159,22 @@ const SEGMENT: &str = "SELECT g.writer, g.counter, g.name, g.bytes, g.versions
 impl Store {
     /// Marks a space as damaged, which keeps it from being opened until it is quarantined. See
     /// [`rows::LoadSize::is_damaged`].
-    pub fn set_damaged<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("set_damaged", "maintenance").with_kind(Space);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let sql = "UPDATE spaces SET is_damaged = true WHERE space = $1";
-            tx.execute(sql, &[&number]).await?;
-            tx.commit().await
-        })
+    #[operation("maintenance", Space)]
+    pub async fn set_damaged(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        let sql = "UPDATE spaces SET is_damaged = true WHERE space = $1";
+        tx.execute(sql, &[&number]).await?;
+        tx.commit().await
     }
 
     /// Schedules a full restore of a kept space. The space's current rows become a quarantined
     /// copy: they move to a made-up space id that is not hosted. They stay there until a scrub
     /// finds that the restored space has all of their versions.
-    pub fn quarantine<'a>(&'a self, lease: &'a Lease, space: &'a ContentId) -> StoreFuture<'a, ()> {
-        let op = Operation::new("quarantine", "maintenance").with_kind(Space);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            move_to_quarantine(&mut tx, space, number).await?;
-            tx.commit().await
-        })
+    #[operation("maintenance", Space)]
+    pub async fn quarantine(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        move_to_quarantine(&mut tx, space, number).await?;
+        tx.commit().await
     }
 
     /// Replaces the rows of a space that was erased and then hosted again, if the database still
@@ -191,78 +182,66 @@ impl Store {
     /// tombstone. This method quarantines those rows and schedules the space for restore. Deleting
     /// a quarantined copy deletes nothing in the bucket, so the space's newer objects there are
     /// safe. Returns true if the rows were from before the erasure, and false if nothing changed.
-    pub fn restore_after_erasure<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("restore_after_erasure", "recovery").with_kind(Space);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let digest = tombstones::digest(space);
-            let is_erased = tx.execute(RAISE_TO_TOMBSTONE, &[&number, &digest]).await? == 1;
-            if is_erased {
-                move_to_quarantine(&mut tx, space, number).await?;
-                outbox::enqueue(&mut tx, &[*space], ChangeKind::Reset).await?;
-            }
-            tx.commit().await?;
-            Ok(is_erased)
-        })
+    #[operation("recovery", Space)]
+    pub async fn restore_after_erasure(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+    ) -> StoreResult<bool> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        let digest = tombstones::digest(space);
+        let is_erased = tx.execute(RAISE_TO_TOMBSTONE, &[&number, &digest]).await? == 1;
+        if is_erased {
+            move_to_quarantine(&mut tx, space, number).await?;
+            outbox::enqueue(&mut tx, &[*space], ChangeKind::Reset).await?;
+        }
+        tx.commit().await?;
+        Ok(is_erased)
     }
 
     /// Returns the number of a space's quarantined copies that are not being deleted.
-    pub fn quarantined_copies<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
-        let op = Operation::new("quarantined_copies", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            let sql =
-                "SELECT count(*) FROM spaces WHERE quarantine_of = $1 AND deleting_since IS NULL";
-            self.read_one(sql, &[space]).await
-        })
+    #[operation("maintenance", Read)]
+    pub async fn quarantined_copies(&self, space: &ContentId) -> StoreResult<u64> {
+        let sql = "SELECT count(*) FROM spaces WHERE quarantine_of = $1 AND deleting_since IS NULL";
+        self.read_one(sql, &[space]).await
     }
 
     /// Returns the stripped versions that the restore after [`Store::quarantine`] must skip. The
     /// result is empty if the space has no quarantined copy, as in a restore after a database
     /// rollback. Such a restore must not skip stripped versions, because a device may have sent
     /// them again after they were stripped.
-    pub fn removed_before_rebuild<'a>(
-        &'a self,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, Vec<ContentId>> {
-        let op = Operation::new("removed_before_rebuild", "recovery").with_kind(Read);
-        self.run(op, async move {
-            self.read_all(REMOVED_BEFORE_REBUILD, &[space]).await
-        })
+    #[operation("recovery", Read)]
+    pub async fn removed_before_rebuild(&self, space: &ContentId) -> StoreResult<Vec<ContentId>> {
+        self.read_all(REMOVED_BEFORE_REBUILD, &[space]).await
     }
 
     /// Returns the next versions, in commit order, that a quarantined copy has and the rebuilt
     /// space lacks, and advances `cursor`. Damaged versions are left out, so an empty list does not
     /// mean that all versions have been read. Returns `None` once all quarantined copies have been
     /// read.
-    pub fn next_quarantined<'a>(
-        &'a self,
-        space: &'a ContentId,
-        cursor: &'a mut QuarantineCursor,
-    ) -> StoreFuture<'a, Option<Vec<StoredVersion>>> {
-        let op = Operation::new("next_quarantined", "recovery").with_kind(Read);
-        self.run(op, async move {
-            if cursor.pending.is_empty() && !self.compare_page(space, cursor).await? {
-                return Ok(None);
-            }
-            let mut numbers = Vec::new();
-            let mut bytes = 0;
-            while numbers.len() < BATCH_VERSIONS
-                && bytes < BATCH_BYTES
-                && let Some((number, size)) = cursor.pending.pop_front()
-            {
-                numbers.push(number);
-                bytes += size;
-            }
-            let rows: Vec<Row> = self.read_all(VERSIONS, &[&cursor.copy, &numbers]).await?;
-            let versions = rows.iter().map(|row| decode_version(space, row, 0));
-            Ok(Some(
-                versions.filter(|version| !version.is_damaged()).collect(),
-            ))
-        })
+    #[operation("recovery", Read)]
+    pub async fn next_quarantined(
+        &self,
+        space: &ContentId,
+        cursor: &mut QuarantineCursor,
+    ) -> StoreResult<Option<Vec<StoredVersion>>> {
+        if cursor.pending.is_empty() && !self.compare_page(space, cursor).await? {
+            return Ok(None);
+        }
+        let mut numbers = Vec::new();
+        let mut bytes = 0;
+        while numbers.len() < BATCH_VERSIONS
+            && bytes < BATCH_BYTES
+            && let Some((number, size)) = cursor.pending.pop_front()
+        {
+            numbers.push(number);
+            bytes += size;
+        }
+        let rows: Vec<Row> = self.read_all(VERSIONS, &[&cursor.copy, &numbers]).await?;
+        let versions = rows.iter().map(|row| decode_version(space, row, 0));
+        Ok(Some(
+            versions.filter(|version| !version.is_damaged()).collect(),
+        ))
     }
 
     /// Compares the next page of quarantined versions with the space, and queues the missing ones
@@ -302,27 +281,20 @@ impl Store {
 
     /// Whether a rebuilt space has fewer versions than it had before the rebuild, according to the
     /// counters of its quarantined copies. Stripped versions do not count as missing.
-    pub fn has_fewer_versions_than_before<'a>(
-        &'a self,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("has_fewer_versions_than_before", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            Ok(self.read_optional(HAS_FEWER_VERSIONS, &[space]).await? == Some(true))
-        })
+    #[operation("maintenance", Read)]
+    pub async fn has_fewer_versions_than_before(&self, space: &ContentId) -> StoreResult<bool> {
+        Ok(self.read_optional(HAS_FEWER_VERSIONS, &[space]).await? == Some(true))
     }
 
     /// Returns a segment's row in the space or in one of its quarantined copies.
-    pub fn segment_row<'a>(
-        &'a self,
-        space: &'a ContentId,
-        key: &'a SegmentKey,
-    ) -> StoreFuture<'a, Option<SegmentRow>> {
-        let op = Operation::new("segment_row", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            self.read_optional(SEGMENT, &[space, &key.writer, &key.counter, &key.name])
-                .await
-        })
+    #[operation("maintenance", Read)]
+    pub async fn segment_row(
+        &self,
+        space: &ContentId,
+        key: &SegmentKey,
+    ) -> StoreResult<Option<SegmentRow>> {
+        self.read_optional(SEGMENT, &[space, &key.writer, &key.counter, &key.name])
+            .await
     }
 }
 

@@ -6,9 +6,9 @@ use std::collections::HashMap;
 
 use minca_record::content_id::ContentId;
 use minca_record::hash::sha256;
+use store_macros::operation;
 
-use crate::error::{StoreFuture, StoreResult};
-use crate::middleware::Operation;
+use crate::error::StoreResult;
 use crate::model::{
     BackupFilter, BackupKind, PendingBackup, RecordKey, RecordKind, RecordRow, RecordScrub,
     RecordState,
@@ -115,33 +115,32 @@ impl Store {
     ///
     /// The rows are read before the pending backups. So if a record has no pending backup, the
     /// returned row has been backed up.
-    pub fn record_states<'a>(
-        &'a self,
+    #[operation("subscriptions")]
+    pub async fn record_states(
+        &self,
         kind: RecordKind,
-        ids: &'a [String],
-    ) -> StoreFuture<'a, Vec<RecordState>> {
-        self.run(operation("record_states"), async move {
-            let rows = self.read_record_rows(kind, ids).await?;
-            let keys = column(ids, |id| RecordKey::new(kind, id));
+        ids: &[String],
+    ) -> StoreResult<Vec<RecordState>> {
+        let rows = self.read_record_rows(kind, ids).await?;
+        let keys = column(ids, |id| RecordKey::new(kind, id));
 
-            let mut tombstones = HashMap::new();
-            let missing = keys.iter().filter(|key| !rows.contains_key(&key.id));
-            let digests: Vec<_> = missing.map(digest).collect();
-            // A ledger entry is never deleted.
-            if !digests.is_empty() && kind != RecordKind::LedgerEntry {
-                tombstones = by_digest(self.read_all(TOMBSTONES, &[&digests]).await?);
-            }
+        let mut tombstones = HashMap::new();
+        let missing = keys.iter().filter(|key| !rows.contains_key(&key.id));
+        let digests: Vec<_> = missing.map(digest).collect();
+        // A ledger entry is never deleted.
+        if !digests.is_empty() && kind != RecordKind::LedgerEntry {
+            tombstones = by_digest(self.read_all(TOMBSTONES, &[&digests]).await?);
+        }
 
-            let texts = column(&keys, ToString::to_string);
-            let pending = parse_pending(self.read_all(PENDING_BY_KEYS, &[&texts]).await?)?;
-            let pending: HashMap<_, _> = pending.iter().map(|each| (&each.key, each)).collect();
+        let texts = column(&keys, ToString::to_string);
+        let pending = parse_pending(self.read_all(PENDING_BY_KEYS, &[&texts]).await?)?;
+        let pending: HashMap<_, _> = pending.iter().map(|each| (&each.key, each)).collect();
 
-            Ok(column(&keys, |key| RecordState {
-                row: rows.get(&key.id).cloned(),
-                deleted_at_revision: tombstones.get(&digest(key)).copied(),
-                pending: pending.get(key).copied().cloned(),
-            }))
-        })
+        Ok(column(&keys, |key| RecordState {
+            row: rows.get(&key.id).cloned(),
+            deleted_at_revision: tombstones.get(&digest(key)).copied(),
+            pending: pending.get(key).copied().cloned(),
+        }))
     }
 
     /// Returns the rows of the records `ids`, by id.
@@ -178,117 +177,107 @@ impl Store {
     }
 
     /// Returns at most `limit` pending backups after `after`, ordered by the text of their keys.
-    pub fn pending_backups<'a>(
-        &'a self,
-        after: Option<&'a RecordKey>,
+    #[operation("subscriptions")]
+    pub async fn pending_backups(
+        &self,
+        after: Option<&RecordKey>,
         limit: usize,
         filter: BackupFilter,
-    ) -> StoreFuture<'a, Vec<PendingBackup>> {
-        self.run(operation("pending_backups"), async move {
-            let after = after.map(ToString::to_string).unwrap_or_default();
-            let with_deletions = filter == BackupFilter::All;
-            let params: Params = &[&after, &limit, &with_deletions];
-            parse_pending(self.read_all(PENDING, params).await?)
-        })
+    ) -> StoreResult<Vec<PendingBackup>> {
+        let after = after.map(ToString::to_string).unwrap_or_default();
+        let with_deletions = filter == BackupFilter::All;
+        let params: Params = &[&after, &limit, &with_deletions];
+        parse_pending(self.read_all(PENDING, params).await?)
     }
 
     /// Returns the pending backup of one record, if there is one.
-    pub fn pending_backup<'a>(
-        &'a self,
-        key: &'a RecordKey,
-    ) -> StoreFuture<'a, Option<PendingBackup>> {
-        self.run(operation("pending_backup"), async move {
-            let sql = "SELECT key, revision, is_deletion FROM pending_backups WHERE key = $1";
-            Ok(parse_pending(self.read_all(sql, &[&key.to_string()]).await?)?.pop())
-        })
+    #[operation("subscriptions")]
+    pub async fn pending_backup(&self, key: &RecordKey) -> StoreResult<Option<PendingBackup>> {
+        let sql = "SELECT key, revision, is_deletion FROM pending_backups WHERE key = $1";
+        Ok(parse_pending(self.read_all(sql, &[&key.to_string()]).await?)?.pop())
     }
 
     /// Records that the bucket now has `revision` of a host record or, if `kind` is a deletion, the
     /// tombstone for that revision. If the record has changed again in the meantime, the backup of
     /// that change stays pending.
-    pub fn mark_backed_up<'a>(
-        &'a self,
-        key: &'a RecordKey,
+    #[operation("subscriptions")]
+    pub async fn mark_backed_up(
+        &self,
+        key: &RecordKey,
         revision: u64,
         kind: BackupKind,
-    ) -> StoreFuture<'a, ()> {
-        self.run(operation("mark_backed_up"), async move {
-            let mut tx = self.begin_hosting().await?;
-            let key = key.to_string();
-            let is_deletion = kind == BackupKind::Deletion;
-            if tx.execute(FINISH, &[&key, &revision, &is_deletion]).await? == 0 && !is_deletion {
-                tx.execute(ADVANCE, &[&key, &revision]).await?;
-            }
-            tx.commit().await
-        })
+    ) -> StoreResult<()> {
+        let mut tx = self.begin_hosting().await?;
+        let key = key.to_string();
+        let is_deletion = kind == BackupKind::Deletion;
+        if tx.execute(FINISH, &[&key, &revision, &is_deletion]).await? == 0 && !is_deletion {
+            tx.execute(ADVANCE, &[&key, &revision]).await?;
+        }
+        tx.commit().await
     }
 
     /// Returns the revision at which this host last deleted a record. The record may exist again,
     /// at a higher revision.
-    pub fn deleted_revision<'a>(&'a self, key: &'a RecordKey) -> StoreFuture<'a, Option<u64>> {
-        self.run(operation("deleted_revision"), async move {
-            self.read_optional(TOMBSTONE, &[&digest(key)]).await
-        })
+    #[operation("subscriptions")]
+    pub async fn deleted_revision(&self, key: &RecordKey) -> StoreResult<Option<u64>> {
+        self.read_optional(TOMBSTONE, &[&digest(key)]).await
     }
 
     /// Stores the tombstones that a restore has found in the bucket, each with its revision. Keeps
     /// a tombstone that the database has already, and queues no backup.
-    pub fn adopt_tombstones<'a>(&'a self, found: &'a [(RecordKey, u64)]) -> StoreFuture<'a, ()> {
-        self.run(operation("adopt_tombstones"), async move {
-            let digests = column(found, |(key, _)| digest(key));
-            let revisions = column(found, |(_, revision)| *revision);
+    #[operation("subscriptions")]
+    pub async fn adopt_tombstones(&self, found: &[(RecordKey, u64)]) -> StoreResult<()> {
+        let digests = column(found, |(key, _)| digest(key));
+        let revisions = column(found, |(_, revision)| *revision);
 
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            tx.execute_batch(ADOPT_TOMBSTONES, &[&digests, &revisions])
-                .await?;
-            tx.commit().await
-        })
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        tx.execute_batch(ADOPT_TOMBSTONES, &[&digests, &revisions])
+            .await?;
+        tx.commit().await
     }
 
     /// Returns the ids of at most `limit` records of one kind that follow the id `after`. No record
     /// is decoded, so a damaged row cannot fail the page.
-    pub fn record_ids<'a>(
-        &'a self,
+    #[operation("subscriptions")]
+    pub async fn record_ids(
+        &self,
         kind: RecordKind,
-        after: Option<&'a str>,
+        after: Option<&str>,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<String>> {
-        self.run(operation("record_ids"), async move {
-            let after = after.unwrap_or_default();
-            match kind {
-                RecordKind::LedgerEntry => {
-                    let (id, name) = after.split_once('/').unwrap_or((after, ""));
-                    let params: Params = &[&id.to_owned(), &name.to_owned(), &limit];
-                    self.read_all(LEDGER_ENTRY_IDS, params).await
-                }
-                RecordKind::Subscription => {
-                    let sql = "SELECT id FROM subscriptions WHERE id > $1 ORDER BY id LIMIT $2";
-                    self.read_all(sql, &[&after.to_owned(), &limit]).await
-                }
-                RecordKind::AuditEntry => {
-                    let sql =
-                        "SELECT number FROM audit_log WHERE number > $1 ORDER BY number LIMIT $2";
-                    let after = after.parse::<u64>().unwrap_or(0);
-                    let numbers: Vec<u64> = self.read_all(sql, &[&after, &limit]).await?;
-                    Ok(numbers.iter().map(ToString::to_string).collect())
-                }
-                RecordKind::Recipient | RecordKind::Decision | RecordKind::Wallet => {
-                    let sql = match kind {
-                        RecordKind::Decision => {
-                            "SELECT id FROM decisions WHERE id > $1 ORDER BY id LIMIT $2"
-                        }
-                        RecordKind::Wallet => {
-                            "SELECT id FROM wallet_records WHERE id > $1 ORDER BY id LIMIT $2"
-                        }
-                        _ => "SELECT id FROM recipients WHERE id > $1 ORDER BY id LIMIT $2",
-                    };
-                    let after = ContentId::parse(after).ok();
-                    let after = id_cursor(after.as_ref());
-                    let ids: Vec<ContentId> = self.read_all(sql, &[&after, &limit]).await?;
-                    Ok(ids.iter().map(ToString::to_string).collect())
-                }
+    ) -> StoreResult<Vec<String>> {
+        let after = after.unwrap_or_default();
+        match kind {
+            RecordKind::LedgerEntry => {
+                let (id, name) = after.split_once('/').unwrap_or((after, ""));
+                let params: Params = &[&id.to_owned(), &name.to_owned(), &limit];
+                self.read_all(LEDGER_ENTRY_IDS, params).await
             }
-        })
+            RecordKind::Subscription => {
+                let sql = "SELECT id FROM subscriptions WHERE id > $1 ORDER BY id LIMIT $2";
+                self.read_all(sql, &[&after.to_owned(), &limit]).await
+            }
+            RecordKind::AuditEntry => {
+                let sql = "SELECT number FROM audit_log WHERE number > $1 ORDER BY number LIMIT $2";
+                let after = after.parse::<u64>().unwrap_or(0);
+                let numbers: Vec<u64> = self.read_all(sql, &[&after, &limit]).await?;
+                Ok(numbers.iter().map(ToString::to_string).collect())
+            }
+            RecordKind::Recipient | RecordKind::Decision | RecordKind::Wallet => {
+                let sql = match kind {
+                    RecordKind::Decision => {
+                        "SELECT id FROM decisions WHERE id > $1 ORDER BY id LIMIT $2"
+                    }
+                    RecordKind::Wallet => {
+                        "SELECT id FROM wallet_records WHERE id > $1 ORDER BY id LIMIT $2"
+                    }
+                    _ => "SELECT id FROM recipients WHERE id > $1 ORDER BY id LIMIT $2",
+                };
+                let after = ContentId::parse(after).ok();
+                let after = id_cursor(after.as_ref());
+                let ids: Vec<ContentId> = self.read_all(sql, &[&after, &limit]).await?;
+                Ok(ids.iter().map(ToString::to_string).collect())
+            }
+        }
     }
 
     /// Returns the result of the last finished scrub of the host records, if there was one.
@@ -390,8 +379,4 @@ fn parse_pending(rows: Vec<Row>) -> StoreResult<Vec<PendingBackup>> {
         }
     }
     Ok(pending)
-}
-
-fn operation(name: &'static str) -> Operation {
-    Operation::new(name, "subscriptions")
 }

@@ -5,10 +5,10 @@
 use std::collections::HashSet;
 
 use minca_record::content_id::ContentId;
+use store_macros::operation;
 
 use crate::codec;
-use crate::error::{StoreError, StoreFuture, StoreResult};
-use crate::middleware::Operation;
+use crate::error::{StoreError, StoreResult};
 use crate::model::{
     BackedUpSpace, CounterRow, InvalidatedPage, Lease, RollbackDetector, SpaceRecoveryState,
     Watermark,
@@ -104,101 +104,89 @@ impl Store {
 
     /// Reads the database's position in its history: its checkpoint, its count of rollback
     /// recoveries (the epoch), and whether a recovery is in progress.
-    pub fn watermark(&self) -> StoreFuture<'_, Watermark> {
-        let op = Operation::new("watermark", "recovery");
-        self.run(op, async move {
-            let sql = "SELECT checkpoint, recoveries AS epoch, recovering AS is_recovering
-                FROM watermark WHERE one";
-            self.read_one(sql, &[]).await
-        })
+    #[operation("recovery")]
+    pub async fn watermark(&self) -> StoreResult<Watermark> {
+        let sql = "SELECT checkpoint, recoveries AS epoch, recovering AS is_recovering
+            FROM watermark WHERE one";
+        self.read_one(sql, &[]).await
     }
 
     /// Compares the database's counters with the highest values that this store has seen. If the
     /// database was rolled back, the rollback detector records that, and this method fails.
-    pub fn check_counters(&self) -> StoreFuture<'_, ()> {
-        let op = Operation::new("check_counters", "recovery");
-        self.run(op, async move {
-            self.detector().check(self.read_all(COUNTERS, &[])).await
-        })
+    #[operation("recovery")]
+    pub async fn check_counters(&self) -> StoreResult<()> {
+        self.detector().check(self.read_all(COUNTERS, &[])).await
     }
 
     /// Increments the checkpoint and returns it. Fails after a rollback.
-    pub fn advance_checkpoint(&self) -> StoreFuture<'_, u64> {
-        let op = Operation::new("advance_checkpoint", "recovery");
-        self.run(op, async move {
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            self.detector().check(tx.fetch_all(COUNTERS, &[])).await?;
-            let checkpoint = tx.increment_and_commit(ADVANCE).await?;
-            self.detector().record_checkpoint(checkpoint);
-            codec::count(checkpoint)
-        })
+    #[operation("recovery")]
+    pub async fn advance_checkpoint(&self) -> StoreResult<u64> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        self.detector().check(tx.fetch_all(COUNTERS, &[])).await?;
+        let checkpoint = tx.increment_and_commit(ADVANCE).await?;
+        self.detector().record_checkpoint(checkpoint);
+        codec::count(checkpoint)
     }
 
     /// Starts the recovery from a rollback: increments the database's epoch (its count of
     /// recoveries), raises the checkpoint to at least `checkpoint` and revokes all leases. Does
     /// nothing if the epoch is no longer `epoch`, which means that another process has started the
     /// recovery.
-    pub fn begin_recovery(&self, epoch: u64, checkpoint: u64) -> StoreFuture<'_, ()> {
-        let op = Operation::new("begin_recovery", "recovery");
-        self.run(op, async move {
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            if tx.execute(BEGIN_RECOVERY, &[&epoch, &checkpoint]).await? == 1 {
-                tx.execute(REVOKE_LEASES, &[]).await?;
-            }
-            tx.commit().await
-        })
+    #[operation("recovery")]
+    pub async fn begin_recovery(&self, epoch: u64, checkpoint: u64) -> StoreResult<()> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        if tx.execute(BEGIN_RECOVERY, &[&epoch, &checkpoint]).await? == 1 {
+            tx.execute(REVOKE_LEASES, &[]).await?;
+        }
+        tx.commit().await
     }
 
     /// Schedules the next `limit` spaces for restore, and cancels their pending segment deletions.
     /// A space's priority is the time of its last write. Repeating a page is safe.
     ///
     /// `leases` must have the lease of every shard. `after` is the previous page, if there is one.
-    pub fn invalidate_spaces<'a>(
-        &'a self,
-        leases: &'a [Lease],
+    #[operation("recovery")]
+    pub async fn invalidate_spaces(
+        &self,
+        leases: &[Lease],
         after: Option<InvalidatedPage>,
         limit: usize,
-    ) -> StoreFuture<'a, InvalidatedPage> {
-        let op = Operation::new("invalidate_spaces", "recovery");
-        self.run(op, async move {
-            let shards: HashSet<_> = leases.iter().map(|lease| lease.shard.0).collect();
-            if !(0..self.shards()).all(|shard| shards.contains(&shard)) {
-                return Err(StoreError::Fenced);
-            }
-            let fence = Fence {
-                leases,
-                ..Fence::default()
-            };
-            let mut tx = Transaction::begin(self, TransactionKind::Plain, Some(fence)).await?;
+    ) -> StoreResult<InvalidatedPage> {
+        let shards: HashSet<_> = leases.iter().map(|lease| lease.shard.0).collect();
+        if !(0..self.shards()).all(|shard| shards.contains(&shard)) {
+            return Err(StoreError::Fenced);
+        }
+        let fence = Fence {
+            leases,
+            ..Fence::default()
+        };
+        let mut tx = Transaction::begin(self, TransactionKind::Plain, Some(fence)).await?;
 
-            let after = after.map_or(i64::MIN, |page| page.last);
-            let rows: Vec<(i64, bool)> = tx.fetch_all(TO_INVALIDATE, &[&after, &limit]).await?;
-            let last = rows.last().map_or(after, |(number, _)| *number);
-            for sql in INVALIDATE {
-                tx.execute(sql, &[&after, &last]).await?;
-            }
-            tx.commit().await?;
+        let after = after.map_or(i64::MIN, |page| page.last);
+        let rows: Vec<(i64, bool)> = tx.fetch_all(TO_INVALIDATE, &[&after, &limit]).await?;
+        let last = rows.last().map_or(after, |(number, _)| *number);
+        for sql in INVALIDATE {
+            tx.execute(sql, &[&after, &last]).await?;
+        }
+        tx.commit().await?;
 
-            Ok(InvalidatedPage {
-                spaces: rows.len(),
-                has_served: rows.iter().any(|(_, has_served)| *has_served),
-                last,
-            })
+        Ok(InvalidatedPage {
+            spaces: rows.len(),
+            has_served: rows.iter().any(|(_, has_served)| *has_served),
+            last,
         })
     }
 
     /// Returns the state of at most `limit` spaces with ids after `after`, ordered by the ids'
     /// binary form. Every row counts, including those of deleted and quarantined spaces.
-    pub fn space_recovery_states(
+    #[operation("recovery")]
+    pub async fn space_recovery_states(
         &self,
         after: Option<ContentId>,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<SpaceRecoveryState>> {
-        let op = Operation::new("space_recovery_states", "recovery");
-        self.run(op, async move {
-            self.read_all(RECOVERY_STATES, &[&id_cursor(after.as_ref()), &limit])
-                .await
-        })
+    ) -> StoreResult<Vec<SpaceRecoveryState>> {
+        self.read_all(RECOVERY_STATES, &[&id_cursor(after.as_ref()), &limit])
+            .await
     }
 
     /// Updates the rows of those `spaces` whose metadata backup is newer than the row. Returns the
@@ -206,19 +194,17 @@ impl Store {
     /// row with [`Store::quarantine`](crate::Store::quarantine).
     ///
     /// `leases` must have the lease of each space's shard.
-    pub fn update_stale_spaces<'a>(
-        &'a self,
-        leases: &'a [Lease],
-        spaces: &'a [BackedUpSpace],
-    ) -> StoreFuture<'a, Vec<ContentId>> {
-        let op = Operation::new("update_stale_spaces", "recovery");
-        self.run(op, async move {
-            let ids = column(spaces, |backup| backup.space.space);
-            let mut tx = self.begin_merge(leases, &ids).await?;
-            let deleting = update_stale(&mut tx, spaces).await?;
-            tx.commit().await?;
-            Ok(deleting)
-        })
+    #[operation("recovery")]
+    pub async fn update_stale_spaces(
+        &self,
+        leases: &[Lease],
+        spaces: &[BackedUpSpace],
+    ) -> StoreResult<Vec<ContentId>> {
+        let ids = column(spaces, |backup| backup.space.space);
+        let mut tx = self.begin_merge(leases, &ids).await?;
+        let deleting = update_stale(&mut tx, spaces).await?;
+        tx.commit().await?;
+        Ok(deleting)
     }
 
     /// Begins a transaction that changes the references to `spaces`, which may be in many shards,
@@ -246,14 +232,12 @@ impl Store {
 
     /// Marks a rollback recovery as finished. `epoch` is the number that the recovery gave the
     /// database. Does nothing if a later recovery has begun.
-    pub fn finish_recovery(&self, epoch: u64) -> StoreFuture<'_, ()> {
-        let op = Operation::new("finish_recovery", "recovery");
-        self.run(op, async move {
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            let sql = "UPDATE watermark SET recovering = false WHERE recoveries = $1";
-            tx.execute(sql, &[&epoch]).await?;
-            tx.commit().await
-        })
+    #[operation("recovery")]
+    pub async fn finish_recovery(&self, epoch: u64) -> StoreResult<()> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        let sql = "UPDATE watermark SET recovering = false WHERE recoveries = $1";
+        tx.execute(sql, &[&epoch]).await?;
+        tx.commit().await
     }
 }
 

@@ -3,11 +3,10 @@
 use minca_hosting::pass::pass_key;
 use minca_hosting::status::RestoreState;
 use minca_record::content_id::ContentId;
+use store_macros::operation;
 
 use super::deferrals;
 use crate::error::{StoreFuture, StoreResult};
-use crate::middleware::Operation;
-use crate::middleware::OperationKind::{Backup, Read, Space};
 use crate::model::{BackedUpSpace, Lease, Shard, SpacesToRestore};
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
@@ -99,30 +98,26 @@ impl Store {
     pub const LOST_SEGMENTS: &str = "(lost)";
 
     /// Returns how a restore affects a space.
-    pub fn restore_state<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, RestoreState> {
-        let op = Operation::new("restore_state", "lookup").with_kind(Read);
-        self.run(op, async move {
-            let pattern = format!("%{}%", Store::LOST_SEGMENTS);
-            let params: Params = &[space, &pattern, &LOSS_REPORT_SECONDS];
-            let row: Row = self.read_one(RESTORE_STATE, params).await?;
-            let is_recovering: bool = row.get(1)?;
-            let is_host_restoring =
-                is_recovering || self.read_one(deferrals::MAY_HIDE_REFERENCES, &[]).await?;
-            Ok(RestoreState {
-                is_space_restoring: row.get(0)?,
-                is_host_restoring,
-                has_lost_versions: row.get(2)?,
-            })
+    #[operation("lookup", Read)]
+    pub async fn restore_state(&self, space: &ContentId) -> StoreResult<RestoreState> {
+        let pattern = format!("%{}%", Store::LOST_SEGMENTS);
+        let params: Params = &[space, &pattern, &LOSS_REPORT_SECONDS];
+        let row: Row = self.read_one(RESTORE_STATE, params).await?;
+        let is_recovering: bool = row.get(1)?;
+        let is_host_restoring =
+            is_recovering || self.read_one(deferrals::MAY_HIDE_REFERENCES, &[]).await?;
+        Ok(RestoreState {
+            is_space_restoring: row.get(0)?,
+            is_host_restoring,
+            has_lost_versions: row.get(2)?,
         })
     }
 
     /// Whether a space is scheduled for restore, so that its rows may be incomplete.
-    pub fn needs_restore<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
-        let op = Operation::new("needs_restore", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            let sql = "SELECT restore_priority IS NOT NULL FROM spaces WHERE id = $1";
-            Ok(self.read_optional(sql, &[space]).await? == Some(true))
-        })
+    #[operation("maintenance", Read)]
+    pub async fn needs_restore(&self, space: &ContentId) -> StoreResult<bool> {
+        let sql = "SELECT restore_priority IS NOT NULL FROM spaces WHERE id = $1";
+        Ok(self.read_optional(sql, &[space]).await? == Some(true))
     }
 
     /// Hosts spaces of the lease's shard that were found in the bucket, and schedules them for
@@ -141,83 +136,73 @@ impl Store {
 
     /// Like [`Store::schedule_restores`], for spaces of any shards. `leases` must have the lease of
     /// each space's shard.
-    pub fn schedule_restores_in_shards<'a>(
-        &'a self,
-        leases: &'a [Lease],
-        spaces: &'a [BackedUpSpace],
+    #[operation("recovery", Space, name = "schedule_restores")]
+    pub async fn schedule_restores_in_shards(
+        &self,
+        leases: &[Lease],
+        spaces: &[BackedUpSpace],
         selection: SpacesToRestore,
-    ) -> StoreFuture<'a, u64> {
-        let op = Operation::new("schedule_restores", "recovery").with_kind(Space);
-        self.run(op, async move {
-            let ids = column(spaces, |backup| backup.space.space);
-            let mut tx = self.begin_merge(leases, &ids).await?;
-            let scheduled = schedule(&mut tx, spaces, selection).await?;
-            tx.commit().await?;
-            Ok(scheduled)
-        })
+    ) -> StoreResult<u64> {
+        let ids = column(spaces, |backup| backup.space.space);
+        let mut tx = self.begin_merge(leases, &ids).await?;
+        let scheduled = schedule(&mut tx, spaces, selection).await?;
+        tx.commit().await?;
+        Ok(scheduled)
     }
 
     /// Schedules a kept space for restore over its existing rows. None of its data is deleted until
     /// the restore has finished.
-    pub fn schedule_restore<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("schedule_restore", "recovery").with_kind(Space);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let sql = "UPDATE spaces SET restore_priority = 0 WHERE space = $1 AND is_kept";
-            tx.execute(sql, &[&number]).await?;
-            reset_in_bucket(&mut tx, &[*space]).await?;
-            tx.commit().await
-        })
+    #[operation("recovery", Space)]
+    pub async fn schedule_restore(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        let sql = "UPDATE spaces SET restore_priority = 0 WHERE space = $1 AND is_kept";
+        tx.execute(sql, &[&number]).await?;
+        reset_in_bucket(&mut tx, &[*space]).await?;
+        tx.commit().await
     }
 
     /// Returns at most `limit` spaces that need a restore, most recently written first. Omits the
     /// [deferred](Store::deferred_spaces) spaces.
-    pub fn spaces_to_restore(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ContentId>> {
-        let op = Operation::new("spaces_to_restore", "recovery").with_kind(Read);
-        self.run(op, async move {
-            self.read_all(TO_RESTORE, &[&shard, &limit]).await
-        })
+    #[operation("recovery", Read)]
+    pub async fn spaces_to_restore(
+        &self,
+        shard: Shard,
+        limit: usize,
+    ) -> StoreResult<Vec<ContentId>> {
+        self.read_all(TO_RESTORE, &[&shard, &limit]).await
     }
 
     /// Records that a segment still contains the bodies of `versions`, although the database has
     /// dropped those bodies. Call this method before recording the segment, so that compaction
     /// rewrites the segment.
-    pub fn record_dropped_bodies<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-        versions: &'a [ContentId],
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("record_dropped_bodies", "recovery").with_kind(Backup);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let params: Params = &[&Repeated::new(number, versions), &versions];
-            tx.execute(RECORD_DROPPED_BODIES, params).await?;
-            tx.commit().await
-        })
+    #[operation("recovery", Backup)]
+    pub async fn record_dropped_bodies(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        versions: &[ContentId],
+    ) -> StoreResult<()> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        let params: Params = &[&Repeated::new(number, versions), &versions];
+        tx.execute(RECORD_DROPPED_BODIES, params).await?;
+        tx.commit().await
     }
 
     /// Records that a space's restore is complete. Flushing then resumes for the restored versions
     /// that are in none of the segments that the database has recorded. `unrestorable` has the
     /// names of the segments that were read, but whose versions could not all be stored.
-    pub fn mark_restored<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-        unrestorable: &'a [String],
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("mark_restored", "recovery").with_kind(Space);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            tx.execute(MARK_RESTORED, &[&number, &unrestorable.join(" ")])
-                .await?;
-            deferrals::end_if_restored(&mut tx, space).await?;
-            tx.commit().await
-        })
+    #[operation("recovery", Space)]
+    pub async fn mark_restored(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        unrestorable: &[String],
+    ) -> StoreResult<()> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        tx.execute(MARK_RESTORED, &[&number, &unrestorable.join(" ")])
+            .await?;
+        deferrals::end_if_restored(&mut tx, space).await?;
+        tx.commit().await
     }
 }
 

@@ -4,12 +4,11 @@ use minca_record::content_id::ContentId;
 use minca_record::files::FileId;
 use minca_sync::item::Item;
 use minca_sync::shallow::Sums;
+use store_macros::operation;
 
 use super::flush::{REFRESH_UNFLUSHED_SINCE, is_referenced};
 use crate::codec;
 use crate::error::{StoreFuture, StoreResult};
-use crate::middleware::Operation;
-use crate::middleware::OperationKind::{Backup, Read, Space};
 use crate::model::{
     ChangeKind, CollectionRow, KeptSpace, Lease, NewSpace, ScrubSchedule, SegmentRow, SpaceCounters,
 };
@@ -132,48 +131,38 @@ pub(crate) const REQUEUE: &str = "WITH selected AS MATERIALIZED (
 impl Store {
     /// Returns the row of a hosted, suspended or retained space. Returns `None` if it is unknown or
     /// being deleted.
-    pub fn kept_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<KeptSpace>> {
-        let op = Operation::new("kept_space", "maintenance").with_kind(Read);
-        self.run(
-            op,
-            async move { self.read_optional(KEPT_SPACE, &[space]).await },
-        )
+    #[operation("maintenance", Read)]
+    pub async fn kept_space(&self, space: &ContentId) -> StoreResult<Option<KeptSpace>> {
+        self.read_optional(KEPT_SPACE, &[space]).await
     }
 
     /// Returns the ids of at most `limit` kept spaces after `after`, ordered by the ids' binary
     /// form.
-    pub fn kept_spaces(
+    #[operation("maintenance", Read)]
+    pub async fn kept_spaces(
         &self,
         after: Option<ContentId>,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<ContentId>> {
-        let op = Operation::new("kept_spaces", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            self.read_all(KEPT_SPACES, &[&id_cursor(after.as_ref()), &limit])
-                .await
-        })
+    ) -> StoreResult<Vec<ContentId>> {
+        self.read_all(KEPT_SPACES, &[&id_cursor(after.as_ref()), &limit])
+            .await
     }
 
     /// Returns a space's counters and unflushed versions, or `None` if the space is not hosted.
-    pub fn space_counters<'a>(
-        &'a self,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, Option<SpaceCounters>> {
-        let op = Operation::new("space_counters", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            let rows: Vec<Row> = self.read_all(COUNTERS, &[space]).await?;
-            let mut counters = SpaceCounters::default();
-            for row in &rows {
-                match row.get(2)? {
-                    Some(version) => counters.unflushed.push(version),
-                    None => {
-                        counters.bytes = row.get(0)?;
-                        counters.versions = row.get(1)?;
-                    }
+    #[operation("maintenance", Read)]
+    pub async fn space_counters(&self, space: &ContentId) -> StoreResult<Option<SpaceCounters>> {
+        let rows: Vec<Row> = self.read_all(COUNTERS, &[space]).await?;
+        let mut counters = SpaceCounters::default();
+        for row in &rows {
+            match row.get(2)? {
+                Some(version) => counters.unflushed.push(version),
+                None => {
+                    counters.bytes = row.get(0)?;
+                    counters.versions = row.get(1)?;
                 }
             }
-            Ok((!rows.is_empty()).then_some(counters))
-        })
+        }
+        Ok((!rows.is_empty()).then_some(counters))
     }
 
     /// Whether a kept space has rows that contradict its counters, its references or each other.
@@ -188,176 +177,145 @@ impl Store {
         self.compare_counters(space, 0)
     }
 
-    fn compare_counters<'a>(&'a self, space: &'a ContentId, summed: u64) -> StoreFuture<'a, bool> {
-        let op = Operation::new("lacks_rows", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            Ok(self.read_optional(LACKS_ROWS, &[space, &summed]).await? == Some(Some(true)))
-        })
+    #[operation("maintenance", Read, name = "lacks_rows")]
+    async fn compare_counters(&self, space: &ContentId, summed: u64) -> StoreResult<bool> {
+        Ok(self.read_optional(LACKS_ROWS, &[space, &summed]).await? == Some(Some(true)))
     }
 
     /// Whether the `ref_count` values of a space's files add up to the space's own count of file
     /// references. If they do not, a file that looks unreferenced may be in use. Returns true if
     /// the space is not a kept space.
-    pub fn has_consistent_file_counts<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
-        let op = Operation::new("has_consistent_file_counts", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            let sql = "SELECT s.file_refs = (SELECT coalesce(sum(ref_count), 0) FROM files WHERE space = s.space)
-                FROM spaces s WHERE s.id = $1 AND s.is_kept";
-            Ok(self.read_optional(sql, &[space]).await?.unwrap_or(true))
-        })
+    #[operation("maintenance", Read)]
+    pub async fn has_consistent_file_counts(&self, space: &ContentId) -> StoreResult<bool> {
+        let sql = "SELECT s.file_refs = (SELECT coalesce(sum(ref_count), 0) FROM files WHERE space = s.space)
+            FROM spaces s WHERE s.id = $1 AND s.is_kept";
+        Ok(self.read_optional(sql, &[space]).await?.unwrap_or(true))
     }
 
     /// Returns the space's first collection whose number in the database is at least `number`, or
     /// `None` if there is no such collection.
-    pub fn next_collection<'a>(
-        &'a self,
-        space: &'a ContentId,
+    #[operation("maintenance", Read)]
+    pub async fn next_collection(
+        &self,
+        space: &ContentId,
         number: i64,
-    ) -> StoreFuture<'a, Option<CollectionRow>> {
-        let op = Operation::new("next_collection", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            self.read_optional(NEXT_COLLECTION, &[space, &number]).await
-        })
+    ) -> StoreResult<Option<CollectionRow>> {
+        self.read_optional(NEXT_COLLECTION, &[space, &number]).await
     }
 
     /// Returns the first item and the sums of at most `limit` runs of a collection, beginning at
     /// `from`.
-    pub fn run_page<'a>(
-        &'a self,
-        space: &'a ContentId,
+    #[operation("maintenance", Read)]
+    pub async fn run_page(
+        &self,
+        space: &ContentId,
         collection: i64,
         from: Option<Item>,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<(Item, Sums)>> {
-        let op = Operation::new("run_page", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            let from = from.map_or(Vec::new(), |item| codec::item_key(&item).to_vec());
-            let rows: Vec<Row> = self
-                .read_all(RUN_PAGE, &[space, &collection, &from, &limit])
-                .await?;
-            let decode = |row: &Row| Ok((codec::decode_item_key(row.get(0)?)?, row.sums(1)?));
-            rows.iter().map(decode).collect()
-        })
+    ) -> StoreResult<Vec<(Item, Sums)>> {
+        let from = from.map_or(Vec::new(), |item| codec::item_key(&item).to_vec());
+        let rows: Vec<Row> = self
+            .read_all(RUN_PAGE, &[space, &collection, &from, &limit])
+            .await?;
+        let decode = |row: &Row| Ok((codec::decode_item_key(row.get(0)?)?, row.sums(1)?));
+        rows.iter().map(decode).collect()
     }
 
     /// Returns at most `limit` ids of a space's versions after `after`, ordered by the ids' binary
     /// form.
-    pub fn version_ids<'a>(
-        &'a self,
-        space: &'a ContentId,
+    #[operation("maintenance", Read)]
+    pub async fn version_ids(
+        &self,
+        space: &ContentId,
         after: Option<ContentId>,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<ContentId>> {
-        let op = Operation::new("version_ids", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            self.read_all(VERSION_IDS, &[space, &id_cursor(after.as_ref()), &limit])
-                .await
-        })
+    ) -> StoreResult<Vec<ContentId>> {
+        self.read_all(VERSION_IDS, &[space, &id_cursor(after.as_ref()), &limit])
+            .await
     }
 
     /// Returns the subset of `versions` that is queued for a flush.
-    pub fn unflushed_among<'a>(
-        &'a self,
-        space: &'a ContentId,
-        versions: &'a [ContentId],
-    ) -> StoreFuture<'a, Vec<ContentId>> {
-        let op = Operation::new("unflushed_among", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            self.read_all(UNFLUSHED_AMONG, &[space, &versions]).await
-        })
+    #[operation("maintenance", Read)]
+    pub async fn unflushed_among(
+        &self,
+        space: &ContentId,
+        versions: &[ContentId],
+    ) -> StoreResult<Vec<ContentId>> {
+        self.read_all(UNFLUSHED_AMONG, &[space, &versions]).await
     }
 
     /// Returns the space's first recorded segment at or after the position `(writer, counter)`.
-    pub fn next_segment<'a>(
-        &'a self,
-        space: &'a ContentId,
+    #[operation("maintenance", Read)]
+    pub async fn next_segment(
+        &self,
+        space: &ContentId,
         (writer, counter): ([u8; 16], u64),
-    ) -> StoreFuture<'a, Option<SegmentRow>> {
-        let op = Operation::new("next_segment", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            self.read_optional(NEXT_SEGMENT, &[space, &writer, &counter])
-                .await
-        })
+    ) -> StoreResult<Option<SegmentRow>> {
+        self.read_optional(NEXT_SEGMENT, &[space, &writer, &counter])
+            .await
     }
 
     /// Whether the space has a row for this file, regardless of whether the file is stored, still
     /// to be fetched or being deleted.
-    pub fn knows_file<'a>(&'a self, space: &'a ContentId, id: &'a FileId) -> StoreFuture<'a, bool> {
-        let op = Operation::new("knows_file", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            let sql = "SELECT true FROM files
-                WHERE space = (SELECT space FROM spaces WHERE id = $1) AND id = $2 LIMIT 1";
-            Ok(self.read_optional(sql, &[space, id]).await? == Some(true))
-        })
+    #[operation("maintenance", Read)]
+    pub async fn knows_file(&self, space: &ContentId, id: &FileId) -> StoreResult<bool> {
+        let sql = "SELECT true FROM files
+            WHERE space = (SELECT space FROM spaces WHERE id = $1) AND id = $2 LIMIT 1";
+        Ok(self.read_optional(sql, &[space, id]).await? == Some(true))
     }
 
     /// Queues a space for compaction, which lists the bucket and deletes redundant segments.
-    pub fn request_compaction<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("request_compaction", "maintenance").with_kind(Space);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let sql = "UPDATE spaces SET needs_listing = true,
-                    needs_compaction_since = coalesce(needs_compaction_since, clock_timestamp())
-                WHERE space = $1";
-            tx.execute(sql, &[&number]).await?;
-            tx.commit().await
-        })
+    #[operation("maintenance", Space)]
+    pub async fn request_compaction(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        let sql = "UPDATE spaces SET needs_listing = true,
+                needs_compaction_since = coalesce(needs_compaction_since, clock_timestamp())
+            WHERE space = $1";
+        tx.execute(sql, &[&number]).await?;
+        tx.commit().await
     }
 
     /// Returns the copies of a space's constitution that are stored with the passes for the space,
     /// and with its attachment as a carry space.
-    pub fn constitution_copies<'a>(
-        &'a self,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, Vec<Vec<u8>>> {
-        let op = Operation::new("constitution_copies", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            let copies: Vec<Option<Vec<u8>>> = self.read_all(CONSTITUTION_COPIES, &[space]).await?;
-            Ok(copies.into_iter().flatten().collect())
-        })
+    #[operation("maintenance", Read)]
+    pub async fn constitution_copies(&self, space: &ContentId) -> StoreResult<Vec<Vec<u8>>> {
+        let copies: Vec<Option<Vec<u8>>> = self.read_all(CONSTITUTION_COPIES, &[space]).await?;
+        Ok(copies.into_iter().flatten().collect())
     }
 
     /// Replaces a space's damaged constitution with the one in `space`, which the caller must have
     /// verified against the space id. Also replaces the stored read key with the one in `space`,
     /// but only if the space's row is still at `revision`.
-    pub fn restore_metadata<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a NewSpace,
+    #[operation("maintenance", Space)]
+    pub async fn restore_metadata(
+        &self,
+        lease: &Lease,
+        space: &NewSpace,
         revision: u64,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("restore_metadata", "maintenance").with_kind(Space);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, &space.space).await?;
-            tx.execute(SET_CONSTITUTION, &[&space.space, &space.constitution])
-                .await?;
-            let sql = "UPDATE spaces SET read_key = $2 WHERE space = $1 AND revision = $3";
-            let params: Params = &[&number, &space.read_key, &revision];
-            tx.execute(sql, params).await?;
-            outbox::enqueue(&mut tx, &[space.space], ChangeKind::ReadKey).await?;
-            tx.commit().await
-        })
+    ) -> StoreResult<()> {
+        let (mut tx, number) = self.begin_for_space(lease, &space.space).await?;
+        tx.execute(SET_CONSTITUTION, &[&space.space, &space.constitution])
+            .await?;
+        let sql = "UPDATE spaces SET read_key = $2 WHERE space = $1 AND revision = $3";
+        let params: Params = &[&number, &space.read_key, &revision];
+        tx.execute(sql, params).await?;
+        outbox::enqueue(&mut tx, &[space.space], ChangeKind::ReadKey).await?;
+        tx.commit().await
     }
 
     /// Queues versions for another flush because no segment in the bucket contains them.
-    pub fn requeue_for_flush<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-        versions: &'a [ContentId],
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("requeue_for_flush", "maintenance").with_kind(Backup);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            tx.execute(REQUEUE, &[&Repeated::new(number, versions), &versions])
-                .await?;
-            tx.execute(REFRESH_UNFLUSHED_SINCE, &[&number]).await?;
-            tx.commit().await
-        })
+    #[operation("maintenance", Backup)]
+    pub async fn requeue_for_flush(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        versions: &[ContentId],
+    ) -> StoreResult<()> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        tx.execute(REQUEUE, &[&Repeated::new(number, versions), &versions])
+            .await?;
+        tx.execute(REFRESH_UNFLUSHED_SINCE, &[&number]).await?;
+        tx.commit().await
     }
 }
 

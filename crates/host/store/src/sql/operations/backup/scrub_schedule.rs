@@ -7,11 +7,12 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use minca_record::content_id::ContentId;
+use store_macros::operation;
 
 use super::quarantine::DELETE_COPIES;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
-use crate::middleware::OperationKind::{Read, Space};
+use crate::middleware::OperationKind::Read;
 use crate::model::{Lease, Milestone, RECORD_SCRUB_PROGRESS, ScrubEnd, ScrubStatus, Shard};
 use crate::sql::Store;
 use crate::sql::pages::{Pages, page_end};
@@ -91,21 +92,19 @@ const MAX_RESULTS: usize = 1_000;
 impl Store {
     /// Returns at most `limit` kept spaces of a shard, each with the time at which its last scrub
     /// began (seconds since 1970), oldest first. A new space counts as scrubbed when it was added.
-    pub fn spaces_to_scrub(
+    #[operation("maintenance", Read)]
+    pub async fn spaces_to_scrub(
         &self,
         shard: Shard,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<(ContentId, u64)>> {
-        let op = Operation::new("spaces_to_scrub", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            self.read_all(TO_SCRUB, &[&shard, &limit]).await
-        })
+    ) -> StoreResult<Vec<(ContentId, u64)>> {
+        self.read_all(TO_SCRUB, &[&shard, &limit]).await
     }
 
     /// Returns the spaces of all shards whose scrub was requested or has begun.
-    pub fn spaces_in_scrub(&self) -> StoreFuture<'_, Vec<ContentId>> {
-        let op = Operation::new("spaces_in_scrub", "maintenance").with_kind(Read);
-        self.run(op, async move { self.read_all(IN_SCRUB, &[]).await })
+    #[operation("maintenance", Read)]
+    pub async fn spaces_in_scrub(&self) -> StoreResult<Vec<ContentId>> {
+        self.read_all(IN_SCRUB, &[]).await
     }
 
     /// Makes every space and every host record due for a scrub. Returns the time of the request, in
@@ -120,124 +119,105 @@ impl Store {
     /// new scrub replaces any unfinished one. If the space's last scrub is later than `due_since`,
     /// it is backdated to `due_since`. Times are in seconds since 1970. Returns false if the space
     /// is not a kept space.
-    pub fn begin_scrub<'a>(
-        &'a self,
-        space: &'a ContentId,
+    #[operation("maintenance", Space)]
+    pub async fn begin_scrub(
+        &self,
+        space: &ContentId,
         started_at: u64,
-        cursor: Option<&'a str>,
+        cursor: Option<&str>,
         due_since: u64,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("begin_scrub", "maintenance").with_kind(Space);
-        self.run(op, async move {
-            Ok(self
-                .write(BEGIN, &[space, &started_at, &cursor, &due_since])
-                .await?
-                == 1)
-        })
+    ) -> StoreResult<bool> {
+        Ok(self
+            .write(BEGIN, &[space, &started_at, &cursor, &due_since])
+            .await?
+            == 1)
     }
 
     /// Tries to skip a space's scrub, and returns whether it was skipped. The caller computes
     /// `digest`, a hash that shows whether the space has changed. The scrub is skipped if the last
     /// scrub began with the same `digest`, and found the space intact. The space then counts as
     /// scrubbed at `now`.
-    pub fn skip_scrub<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
+    #[operation("maintenance", Space)]
+    pub async fn skip_scrub(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
         digest: i64,
         now: u64,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("skip_scrub", "maintenance").with_kind(Space);
-        self.run(op, async move {
-            let (tx, number) = self.begin_for_space(lease, space).await?;
-            let params: Params = &[&number, &digest, &now];
-            Ok(tx.execute_and_commit(SKIP, params).await? == 1)
-        })
+    ) -> StoreResult<bool> {
+        let (tx, number) = self.begin_for_space(lease, space).await?;
+        let params: Params = &[&number, &digest, &now];
+        Ok(tx.execute_and_commit(SKIP, params).await? == 1)
     }
 
     /// Makes a full scrub of a space due. If the space awaits a restore, the scrub follows it.
-    pub fn require_full_scrub<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("require_full_scrub", "maintenance").with_kind(Space);
-        self.run(op, async move {
-            let (tx, number) = self.begin_for_space(lease, space).await?;
-            tx.execute_and_commit(REQUIRE_FULL, &[&number])
-                .await
-                .map(drop)
-        })
+    #[operation("maintenance", Space)]
+    pub async fn require_full_scrub(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+        let (tx, number) = self.begin_for_space(lease, space).await?;
+        tx.execute_and_commit(REQUIRE_FULL, &[&number])
+            .await
+            .map(drop)
     }
 
     /// Stores `cursor`, the position from which a space's scrub resumes. `started_at` (seconds
     /// since 1970) identifies the scrub. Does nothing if that scrub has finished or was replaced.
-    pub fn save_scrub_cursor<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
+    #[operation("maintenance", Space)]
+    pub async fn save_scrub_cursor(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
         started_at: u64,
-        cursor: &'a str,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("save_scrub_cursor", "maintenance").with_kind(Space);
-        self.run(op, async move {
-            let (tx, number) = self.begin_for_space(lease, space).await?;
-            let sql =
-                "UPDATE spaces SET scrub_cursor = $3 WHERE space = $1 AND scrub_started_at = $2";
-            tx.execute_and_commit(sql, &[&number, &started_at, &cursor])
-                .await
-                .map(drop)
-        })
+        cursor: &str,
+    ) -> StoreResult<()> {
+        let (tx, number) = self.begin_for_space(lease, space).await?;
+        let sql = "UPDATE spaces SET scrub_cursor = $3 WHERE space = $1 AND scrub_started_at = $2";
+        tx.execute_and_commit(sql, &[&number, &started_at, &cursor])
+            .await
+            .map(drop)
     }
 
     /// Ends the scrub that began at `started_at`. Returns false if another scrub has replaced it,
     /// or if the space awaits a restore.
-    pub fn finish_scrub<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
+    #[operation("maintenance", Space)]
+    pub async fn finish_scrub(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
         started_at: u64,
-        end: &'a ScrubEnd,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("finish_scrub", "maintenance").with_kind(Space);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let params: Params = &[&number, &started_at, &end.result, &end.is_damaged];
-            let is_finished = tx.execute(FINISH, params).await? == 1;
-            if is_finished && !end.needs_copies {
-                tx.execute(DELETE_COPIES, &[space]).await?;
-            }
-            tx.commit().await?;
-            Ok(is_finished)
-        })
+        end: &ScrubEnd,
+    ) -> StoreResult<bool> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        let params: Params = &[&number, &started_at, &end.result, &end.is_damaged];
+        let is_finished = tx.execute(FINISH, params).await? == 1;
+        if is_finished && !end.needs_copies {
+            tx.execute(DELETE_COPIES, &[space]).await?;
+        }
+        tx.commit().await?;
+        Ok(is_finished)
     }
 
     /// Returns the shards whose spaces were compared with a listing of the bucket that began after
     /// `time` (seconds since 1970). Each shard comes with the number of spaces that the bucket has
     /// but the database lacks.
-    pub fn listings_after(&self, time: u64) -> StoreFuture<'_, Vec<(Shard, u64)>> {
-        let op = Operation::new("listings_after", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            let sql = "SELECT shard, unknown_spaces FROM bucket_listings WHERE started_at > $1";
-            self.read_all(sql, &[&time]).await
-        })
+    #[operation("maintenance", Read)]
+    pub async fn listings_after(&self, time: u64) -> StoreResult<Vec<(Shard, u64)>> {
+        let sql = "SELECT shard, unknown_spaces FROM bucket_listings WHERE started_at > $1";
+        self.read_all(sql, &[&time]).await
     }
 
     /// Records that a shard's spaces were compared with a listing of the bucket that began at
     /// `started_at` (seconds since 1970). `unknown_spaces` is the number of spaces that the bucket
     /// has but the database lacks.
-    pub fn record_listing(
+    #[operation("maintenance")]
+    pub async fn record_listing(
         &self,
         shard: Shard,
         started_at: u64,
         unknown_spaces: u64,
-    ) -> StoreFuture<'_, ()> {
-        let op = Operation::new("record_listing", "maintenance");
-        self.run(op, async move {
-            self.write(RECORD_LISTING, &[&shard, &started_at, &unknown_spaces])
-                .await
-                .map(drop)
-        })
+    ) -> StoreResult<()> {
+        self.write(RECORD_LISTING, &[&shard, &started_at, &unknown_spaces])
+            .await
+            .map(drop)
     }
 
     /// Returns the progress of the scrub of `spaces` that was requested at `requested_at` (seconds

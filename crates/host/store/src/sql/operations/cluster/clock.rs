@@ -1,7 +1,8 @@
 //! The state of the retention clock.
 
-use crate::error::{StoreFuture, StoreResult};
-use crate::middleware::Operation;
+use store_macros::operation;
+
+use crate::error::StoreResult;
 use crate::model::ClockState;
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
@@ -67,54 +68,48 @@ impl Store {
     }
 
     /// Returns the clock's state, and the database's time in seconds since 1970.
-    pub fn read_clock(&self) -> StoreFuture<'_, (ClockState, u64)> {
-        let op = Operation::new("read_clock", "maintenance");
-        self.run(op, async move {
-            let now = self.now().await?;
-            if let Some(state) = self.read_optional(SELECT, &[]).await? {
-                return Ok((state, now));
-            }
-            let newest = "SELECT max(created_at) FROM subscriptions";
-            let newest = self.read_one(newest, &[]).await?;
-            Ok((ClockState::initial(now, newest), now))
-        })
+    #[operation("maintenance")]
+    pub async fn read_clock(&self) -> StoreResult<(ClockState, u64)> {
+        let now = self.now().await?;
+        if let Some(state) = self.read_optional(SELECT, &[]).await? {
+            return Ok((state, now));
+        }
+        let newest = "SELECT max(created_at) FROM subscriptions";
+        let newest = self.read_one(newest, &[]).await?;
+        Ok((ClockState::initial(now, newest), now))
     }
 
     /// Stores a new state of the retention clock. `next.version` must be the version of the state
     /// that the caller read. Returns false if another process has stored a newer state since then.
-    pub fn swap_clock<'a>(&'a self, next: &'a ClockState) -> StoreFuture<'a, bool> {
-        let op = Operation::new("swap_clock", "maintenance");
-        self.run(op, async move {
-            let version = next.version + 1;
-            let params: Params = &[
-                &version,
-                &next.uptime,
-                &next.period_end,
-                &next.trusted,
-                &next.candidate,
-                &next.high_water,
-                &next.observed,
-            ];
-            Ok(self.write(SWAP, params).await? == 1)
-        })
+    #[operation("maintenance")]
+    pub async fn swap_clock(&self, next: &ClockState) -> StoreResult<bool> {
+        let version = next.version + 1;
+        let params: Params = &[
+            &version,
+            &next.uptime,
+            &next.period_end,
+            &next.trusted,
+            &next.candidate,
+            &next.high_water,
+            &next.observed,
+        ];
+        Ok(self.write(SWAP, params).await? == 1)
     }
 
     /// Corrects the stored times of past events, such as a space's last scrub, that were written
     /// while the system clock was ahead. Each such time that is later than `now` (seconds
     /// since 1970) is set to `now`. Deletion dates are not changed, because subscribers may already
     /// have been told those dates.
-    pub fn clamp_timestamps(&self, now: i64) -> StoreFuture<'_, ()> {
-        let op = Operation::new("clamp_timestamps", "maintenance");
-        self.run(op, async move {
-            for sql in CLAMP_PAST_TIMES
-                .map(Sql::from)
-                .into_iter()
-                .chain([CLAMP_COMPACTIONS])
-            {
-                self.write(sql, &[&now]).await?;
-            }
-            Ok(())
-        })
+    #[operation("maintenance")]
+    pub async fn clamp_timestamps(&self, now: i64) -> StoreResult<()> {
+        for sql in CLAMP_PAST_TIMES
+            .map(Sql::from)
+            .into_iter()
+            .chain([CLAMP_COMPACTIONS])
+        {
+            self.write(sql, &[&now]).await?;
+        }
+        Ok(())
     }
 }
 

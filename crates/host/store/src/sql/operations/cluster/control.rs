@@ -2,11 +2,11 @@
 //! of bucket maintenance.
 
 use minca_record::content_id::ContentId;
+use store_macros::operation;
 use tokio::sync::RwLock;
 
 use super::outbox;
-use crate::error::{StoreFuture, StoreResult};
-use crate::middleware::Operation;
+use crate::error::StoreResult;
 use crate::model::{
     ChangeKind, FlushStatus, Holder, HostedSpace, NewSpace, PauseState, Scope, SpaceChange,
 };
@@ -88,83 +88,73 @@ impl Store {
 /// instead of these methods.
 impl Store {
     /// [`Store::host_space`](crate::Store::host_space) without a lease.
-    pub fn add_space<'a>(&'a self, space: &'a NewSpace) -> StoreFuture<'a, HostedSpace> {
-        let op = Operation::new("add_space", "control");
-        self.run(op, async move {
-            let mut tx = self.begin_operator_change(&space.space).await?;
-            let hosted = lifecycle::add_operator_reference(&mut tx, space).await?;
-            tx.commit().await?;
-            Ok(hosted)
-        })
+    #[operation("control")]
+    pub async fn add_space(&self, space: &NewSpace) -> StoreResult<HostedSpace> {
+        let mut tx = self.begin_operator_change(&space.space).await?;
+        let hosted = lifecycle::add_operator_reference(&mut tx, space).await?;
+        tx.commit().await?;
+        Ok(hosted)
     }
 
     /// Removes the operator's reference to a space, and returns whether it had one. Unlike
     /// [`Store::unhost_space`](crate::Store::unhost_space), this needs no lease.
-    pub fn remove_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
-        let op = Operation::new("remove_space", "control");
-        self.run(op, async move {
-            let mut tx = self.begin_operator_change(space).await?;
-            let is_removed = lifecycle::remove_operator_reference(&mut tx, space).await?;
-            tx.commit().await?;
-            Ok(is_removed)
-        })
+    #[operation("control")]
+    pub async fn remove_space(&self, space: &ContentId) -> StoreResult<bool> {
+        let mut tx = self.begin_operator_change(space).await?;
+        let is_removed = lifecycle::remove_operator_reference(&mut tx, space).await?;
+        tx.commit().await?;
+        Ok(is_removed)
     }
 
     /// Removes the operator's reference to a space, and marks the space for deletion. Returns false
     /// if the space is unknown or still hosted.
-    pub fn delete_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
-        let op = Operation::new("delete_space", "control");
-        self.run(op, async move {
-            let mut tx = self.begin_operator_change(space).await?;
-            lifecycle::remove_operator_reference(&mut tx, space).await?;
-            let is_marked = tx.execute(lifecycle::MARK_FOR_DELETION, &[space]).await? == 1;
-            if is_marked {
-                outbox::enqueue(&mut tx, &[*space], ChangeKind::Reset).await?;
-            }
-            tx.commit().await?;
-            Ok(is_marked)
-        })
+    #[operation("control")]
+    pub async fn delete_space(&self, space: &ContentId) -> StoreResult<bool> {
+        let mut tx = self.begin_operator_change(space).await?;
+        lifecycle::remove_operator_reference(&mut tx, space).await?;
+        let is_marked = tx.execute(lifecycle::MARK_FOR_DELETION, &[space]).await? == 1;
+        if is_marked {
+            outbox::enqueue(&mut tx, &[*space], ChangeKind::Reset).await?;
+        }
+        tx.commit().await?;
+        Ok(is_marked)
     }
 
     /// Hosts a space for the operator unless it is already hosted, and schedules it for restore.
     /// Returns false if a restore was already scheduled. `now` is in seconds since 1970.
-    pub fn import_space<'a>(&'a self, space: &'a NewSpace, now: u64) -> StoreFuture<'a, bool> {
-        let op = Operation::new("import_space", "control");
-        self.run(op, async move {
-            let id = space.space;
-            let mut tx = self.begin_operator_change(&id).await?;
-            let sql = "SELECT restore_priority IS NOT NULL FROM spaces WHERE id = $1 AND is_hosted";
-            let is_restoring: Option<bool> = tx.fetch_optional(sql, &[&id]).await?;
-            // Add the operator's reference only if the space is not hosted. A hosted space may have
-            // a later read key than the imported one, and must keep it.
-            if is_restoring.is_none() {
-                lifecycle::add_operator_reference(&mut tx, space).await?;
-            }
-            let is_scheduled = is_restoring != Some(true);
-            if is_scheduled {
-                let sql = "UPDATE spaces SET restore_priority = $2 WHERE id = $1";
-                tx.execute(sql, &[&id, &now]).await?;
-                restore::reset_in_bucket(&mut tx, &[id]).await?;
-                outbox::enqueue(&mut tx, &[id], ChangeKind::Reset).await?;
-            }
-            tx.commit().await?;
-            Ok(is_scheduled)
-        })
+    #[operation("control")]
+    pub async fn import_space(&self, space: &NewSpace, now: u64) -> StoreResult<bool> {
+        let id = space.space;
+        let mut tx = self.begin_operator_change(&id).await?;
+        let sql = "SELECT restore_priority IS NOT NULL FROM spaces WHERE id = $1 AND is_hosted";
+        let is_restoring: Option<bool> = tx.fetch_optional(sql, &[&id]).await?;
+        // Add the operator's reference only if the space is not hosted. A hosted space may have
+        // a later read key than the imported one, and must keep it.
+        if is_restoring.is_none() {
+            lifecycle::add_operator_reference(&mut tx, space).await?;
+        }
+        let is_scheduled = is_restoring != Some(true);
+        if is_scheduled {
+            let sql = "UPDATE spaces SET restore_priority = $2 WHERE id = $1";
+            tx.execute(sql, &[&id, &now]).await?;
+            restore::reset_in_bucket(&mut tx, &[id]).await?;
+            outbox::enqueue(&mut tx, &[id], ChangeKind::Reset).await?;
+        }
+        tx.commit().await?;
+        Ok(is_scheduled)
     }
 
     /// Returns at most `limit` outbox rows of the shards that `owner` has leased, optionally of one
     /// space only.
-    pub fn pending_changes(
+    #[operation("control")]
+    pub async fn pending_changes(
         &self,
         owner: Holder,
         space: Option<ContentId>,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<SpaceChange>> {
-        let op = Operation::new("pending_changes", "control");
-        self.run(op, async move {
-            let sql = pending_changes_sql(space);
-            self.read_all(sql, &[&owner, &limit, &space]).await
-        })
+    ) -> StoreResult<Vec<SpaceChange>> {
+        let sql = pending_changes_sql(space);
+        self.read_all(sql, &[&owner, &limit, &space]).await
     }
 
     /// Deletes the outbox rows `ids` after the caller has applied them. The deletion needs no
@@ -172,105 +162,82 @@ impl Store {
     /// shard when it read the rows, so their changes were committed before any takeover. A later
     /// owner reads those changes from the database when it opens the spaces, and does not need the
     /// rows.
-    pub fn complete_changes<'a>(&'a self, ids: &'a [i64]) -> StoreFuture<'a, ()> {
-        let op = Operation::new("complete_changes", "control");
-        self.run(op, async move {
-            self.write(COMPLETE_CHANGES, &[&ids]).await?;
-            Ok(())
-        })
+    #[operation("control")]
+    pub async fn complete_changes(&self, ids: &[i64]) -> StoreResult<()> {
+        self.write(COMPLETE_CHANGES, &[&ids]).await?;
+        Ok(())
     }
 
     /// Whether any space in `scope` has outbox rows that are yet to be applied. Shards without an
     /// owner are ignored: none of their spaces is open, so no peer can be served under the old
     /// state.
-    pub fn has_pending(&self, scope: Scope) -> StoreFuture<'_, bool> {
-        let op = Operation::new("has_pending", "control");
-        self.run(op, async move {
-            let (space, account, subscription) = match scope {
-                Scope::Space(space) => (Some(space), None, None),
-                Scope::Account(account) => (None, Some(account), None),
-                Scope::Subscription(id) => (None, None, Some(id)),
-            };
-            let params: Params = &[&space, &account, &subscription];
-            self.read_one(HAS_PENDING, params).await
-        })
+    #[operation("control")]
+    pub async fn has_pending(&self, scope: Scope) -> StoreResult<bool> {
+        let (space, account, subscription) = match scope {
+            Scope::Space(space) => (Some(space), None, None),
+            Scope::Account(account) => (None, Some(account), None),
+            Scope::Subscription(id) => (None, None, Some(id)),
+        };
+        let params: Params = &[&space, &account, &subscription];
+        self.read_one(HAS_PENDING, params).await
     }
 
     /// Requests a flush of every shard that has data to back up, and returns those shards.
-    pub fn request_flush(&self) -> StoreFuture<'_, Vec<FlushStatus>> {
-        let op = Operation::new("request_flush", "control");
-        self.run(
-            op,
-            async move { self.write_returning(REQUEST_FLUSH, &[]).await },
-        )
+    #[operation("control")]
+    pub async fn request_flush(&self) -> StoreResult<Vec<FlushStatus>> {
+        self.write_returning(REQUEST_FLUSH, &[]).await
     }
 
     /// Returns the status of every shard for which a flush was ever requested.
-    pub fn flush_status(&self) -> StoreFuture<'_, Vec<FlushStatus>> {
-        let op = Operation::new("flush_status", "control");
-        self.run(op, async move {
-            let sql = "SELECT shard, requested, attempted, succeeded FROM flush_requests";
-            self.read_all(sql, &[]).await
-        })
+    #[operation("control")]
+    pub async fn flush_status(&self) -> StoreResult<Vec<FlushStatus>> {
+        let sql = "SELECT shard, requested, attempted, succeeded FROM flush_requests";
+        self.read_all(sql, &[]).await
     }
 
     /// Records the outcome of a shard's requested flush. `request` is the status that the caller
     /// read before it began to flush, and `is_flushed` says whether the flush succeeded.
-    pub fn finish_flush<'a>(
-        &'a self,
-        request: &'a FlushStatus,
-        is_flushed: bool,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("finish_flush", "control");
-        self.run(op, async move {
-            let params: Params = &[&request.shard, &request.requested, &is_flushed];
-            self.write(FINISH_FLUSH, params).await?;
-            Ok(())
-        })
+    #[operation("control")]
+    pub async fn finish_flush(&self, request: &FlushStatus, is_flushed: bool) -> StoreResult<()> {
+        let params: Params = &[&request.shard, &request.requested, &is_flushed];
+        self.write(FINISH_FLUSH, params).await?;
+        Ok(())
     }
 
     /// Returns whether an operator has paused bucket maintenance, with a version number that
     /// increases at every pause or resume.
-    pub fn pause_state(&self) -> StoreFuture<'_, PauseState> {
-        let op = Operation::new("pause_state", "control");
-        self.run(op, async move {
-            let sql = "SELECT is_paused, version FROM bucket_pause WHERE one";
-            let (is_paused, version) = self.read_one(sql, &[]).await?;
-            Ok(PauseState { is_paused, version })
-        })
+    #[operation("control")]
+    pub async fn pause_state(&self) -> StoreResult<PauseState> {
+        let sql = "SELECT is_paused, version FROM bucket_pause WHERE one";
+        let (is_paused, version) = self.read_one(sql, &[]).await?;
+        Ok(PauseState { is_paused, version })
     }
 
     /// Pauses or resumes bucket maintenance, and returns the new version of the pause state.
-    pub fn set_paused(&self, is_paused: bool) -> StoreFuture<'_, i64> {
-        let op = Operation::new("set_paused", "control");
-        self.run(op, async move {
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            let version = tx.fetch_one(SET_PAUSED, &[&is_paused]).await?;
-            tx.commit().await?;
-            Ok(version)
-        })
+    #[operation("control")]
+    pub async fn set_paused(&self, is_paused: bool) -> StoreResult<i64> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        let version = tx.fetch_one(SET_PAUSED, &[&is_paused]).await?;
+        tx.commit().await?;
+        Ok(version)
     }
 
     /// Records that a worker has applied the pause or resume of bucket maintenance that has the
     /// number `version`.
-    pub fn acknowledge_pause(&self, worker: Holder, version: i64) -> StoreFuture<'_, ()> {
-        let op = Operation::new("acknowledge_pause", "control");
-        self.run(op, async move {
-            let sql = "UPDATE workers SET pause_version = $2 WHERE id = $1";
-            self.write(sql, &[&worker, &version]).await?;
-            Ok(())
-        })
+    #[operation("control")]
+    pub async fn acknowledge_pause(&self, worker: Holder, version: i64) -> StoreResult<()> {
+        let sql = "UPDATE workers SET pause_version = $2 WHERE id = $1";
+        self.write(sql, &[&worker, &version]).await?;
+        Ok(())
     }
 
     /// Returns the registered workers that have yet to acknowledge the pause or resume of bucket
     /// maintenance that has the number `version`. Workers whose registration has expired are
     /// included.
-    pub fn workers_pending_pause_ack(&self, version: i64) -> StoreFuture<'_, Vec<Holder>> {
-        let op = Operation::new("workers_pending_pause_ack", "control");
-        self.run(op, async move {
-            let sql = "SELECT id FROM workers WHERE pause_version < $1";
-            self.read_all(sql, &[&version]).await
-        })
+    #[operation("control")]
+    pub async fn workers_pending_pause_ack(&self, version: i64) -> StoreResult<Vec<Holder>> {
+        let sql = "SELECT id FROM workers WHERE pause_version < $1";
+        self.read_all(sql, &[&version]).await
     }
 
     /// Returns the lock that each compaction or deletion step in this process holds for reading.

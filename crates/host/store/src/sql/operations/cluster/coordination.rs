@@ -4,11 +4,10 @@
 use std::time::Duration;
 
 use backon::{ExponentialBuilder, Retryable};
+use store_macros::operation;
 
 use crate::codec::to_milliseconds;
 use crate::error::{StoreError, StoreFuture, StoreResult, corrupt};
-use crate::middleware::Operation;
-use crate::middleware::OperationKind::{self, Read};
 use crate::model::{
     AcquireOutcome, ClusterSnapshot, Holder, LeaderLease, Lease, LeaseStatus, Listener,
     ProcessReport, Rank, Shard, Topic, WorkerInfo, WorkerLoad, WorkerStatus,
@@ -52,15 +51,15 @@ impl Store {
     /// Registers `worker` and renews `leases`, both for `ttl`. Returns the renewed leases. The
     /// worker has lost any lease that is not returned. An expired lease can be renewed until a
     /// takeover starts.
-    pub fn heartbeat<'a>(
-        &'a self,
-        worker: &'a WorkerInfo,
+    #[operation("cluster", Lease)]
+    pub async fn heartbeat(
+        &self,
+        worker: &WorkerInfo,
         load: WorkerLoad,
-        leases: &'a [Lease],
+        leases: &[Lease],
         ttl: Duration,
-    ) -> StoreFuture<'a, Vec<Lease>> {
-        let op = Operation::new("heartbeat", "cluster").with_kind(OperationKind::Lease);
-        self.run(op, self.backend.heartbeat(worker, load, leases, ttl))
+    ) -> StoreResult<Vec<Lease>> {
+        self.backend.heartbeat(worker, load, leases, ttl).await
     }
 
     /// Acquires those of `shards` whose leases are free or expired, each under a new term. Renews
@@ -70,39 +69,35 @@ impl Store {
     /// This method does not wait. If a shard's previous owner has a transaction open, that owner's
     /// lease is revoked and the shard is left out of the result, so retry shortly. A blocking
     /// transaction that is older than a second is terminated.
-    pub fn acquire_leases<'a>(
-        &'a self,
+    #[operation("cluster", Lease)]
+    pub async fn acquire_leases(
+        &self,
         holder: Holder,
-        shards: &'a [Shard],
+        shards: &[Shard],
         ttl: Duration,
-    ) -> StoreFuture<'a, Vec<Lease>> {
-        let op = Operation::new("acquire_leases", "cluster").with_kind(OperationKind::Lease);
-        self.run(op, self.backend.acquire_leases(holder, shards, ttl))
+    ) -> StoreResult<Vec<Lease>> {
+        self.backend.acquire_leases(holder, shards, ttl).await
     }
 
     /// Releases `leases`, ignoring those that are no longer current. A transaction that is running
     /// under a released lease may still commit, but only before the next owner acquires the shard.
-    pub fn release_leases<'a>(&'a self, leases: &'a [Lease]) -> StoreFuture<'a, ()> {
-        let op = Operation::new("release_leases", "cluster").with_kind(OperationKind::Lease);
-        self.run(op, async move {
-            self.backend
-                .release_leases(leases, ReleaseKind::Plain)
-                .await?;
-            Ok(())
-        })
+    #[operation("cluster", Lease)]
+    pub async fn release_leases(&self, leases: &[Lease]) -> StoreResult<()> {
+        self.backend
+            .release_leases(leases, ReleaseKind::Plain)
+            .await?;
+        Ok(())
     }
 
     /// Like [`Self::release_leases`], but the next owner keeps the
     /// [store writers](Self::store_writer). The caller must start no further bucket request under
     /// these leases.
-    pub fn hand_over_leases<'a>(&'a self, leases: &'a [Lease]) -> StoreFuture<'a, ()> {
-        let op = Operation::new("release_leases", "cluster").with_kind(OperationKind::Lease);
-        self.run(op, async move {
-            self.backend
-                .release_leases(leases, ReleaseKind::Handover)
-                .await?;
-            Ok(())
-        })
+    #[operation("cluster", Lease, name = "release_leases")]
+    pub async fn hand_over_leases(&self, leases: &[Lease]) -> StoreResult<()> {
+        self.backend
+            .release_leases(leases, ReleaseKind::Handover)
+            .await?;
+        Ok(())
     }
 
     /// Like [`Self::acquire_leases`] for one shard, but waits for the previous owner's transactions
@@ -138,25 +133,21 @@ impl Store {
 
     /// Renews a lease for `ttl`. Fails with [`StoreError::Fenced`](crate::StoreError::Fenced) if it
     /// was taken over.
-    pub fn renew_lease<'a>(&'a self, lease: &'a Lease, ttl: Duration) -> StoreFuture<'a, ()> {
-        let op = Operation::new("renew_lease", "cluster").with_kind(OperationKind::Lease);
-        self.run(op, async move {
-            let is_current = self.backend.renew_lease(lease, ttl).await?;
-            is_current.then_some(()).ok_or(StoreError::Fenced)
-        })
+    #[operation("cluster", Lease)]
+    pub async fn renew_lease(&self, lease: &Lease, ttl: Duration) -> StoreResult<()> {
+        let is_current = self.backend.renew_lease(lease, ttl).await?;
+        is_current.then_some(()).ok_or(StoreError::Fenced)
     }
 
     /// Releases a lease. Fails with [`StoreError::Fenced`](crate::StoreError::Fenced) if it is no
     /// longer current.
-    pub fn release_lease<'a>(&'a self, lease: &'a Lease) -> StoreFuture<'a, ()> {
-        let op = Operation::new("release_lease", "cluster").with_kind(OperationKind::Lease);
-        self.run(op, async move {
-            let is_current = self
-                .backend
-                .release_leases(&[*lease], ReleaseKind::Plain)
-                .await?;
-            is_current.then_some(()).ok_or(StoreError::Fenced)
-        })
+    #[operation("cluster", Lease)]
+    pub async fn release_lease(&self, lease: &Lease) -> StoreResult<()> {
+        let is_current = self
+            .backend
+            .release_leases(&[*lease], ReleaseKind::Plain)
+            .await?;
+        is_current.then_some(()).ok_or(StoreError::Fenced)
     }
 
     /// Runs a statement on `workers`, and notifies [`Topic::Cluster`] if it changes a row. Returns
@@ -173,118 +164,100 @@ impl Store {
     }
 
     /// Removes a worker from the registry. Does not release its leases.
-    pub fn deregister(&self, worker: Holder) -> StoreFuture<'_, ()> {
-        let op = Operation::new("deregister", "cluster").with_kind(OperationKind::Lease);
-        self.run(op, async move {
-            let sql = "DELETE FROM workers WHERE id = $1";
-            self.update_registry(sql, &[&worker]).await?;
-            Ok(())
-        })
+    #[operation("cluster", Lease)]
+    pub async fn deregister(&self, worker: Holder) -> StoreResult<()> {
+        let sql = "DELETE FROM workers WHERE id = $1";
+        self.update_registry(sql, &[&worker]).await?;
+        Ok(())
     }
 
     /// Sets whether a worker should hand over its shards. Returns false if the worker is not
     /// registered.
-    pub fn set_draining(&self, worker: Holder, is_draining: bool) -> StoreFuture<'_, bool> {
-        let op = Operation::new("set_draining", "cluster").with_kind(OperationKind::Lease);
-        self.run(op, async move {
-            let sql = "UPDATE workers SET draining = $2 WHERE id = $1";
-            let params: Params = &[&worker, &is_draining];
-            self.update_registry(sql, params).await
-        })
+    #[operation("cluster", Lease)]
+    pub async fn set_draining(&self, worker: Holder, is_draining: bool) -> StoreResult<bool> {
+        let sql = "UPDATE workers SET draining = $2 WHERE id = $1";
+        let params: Params = &[&worker, &is_draining];
+        self.update_registry(sql, params).await
     }
 
     /// Publishes a worker's rank. Does nothing if the worker is not registered.
-    pub fn set_rank(&self, worker: Holder, rank: Rank) -> StoreFuture<'_, ()> {
-        let op = Operation::new("set_rank", "cluster").with_kind(OperationKind::Lease);
-        self.run(op, async move {
-            let sql = "UPDATE workers SET fault_rank = $2 WHERE id = $1";
-            let params: Params = &[&worker, &(rank as u64)];
-            self.update_registry(sql, params).await.map(drop)
-        })
+    #[operation("cluster", Lease)]
+    pub async fn set_rank(&self, worker: Holder, rank: Rank) -> StoreResult<()> {
+        let sql = "UPDATE workers SET fault_rank = $2 WHERE id = $1";
+        let params: Params = &[&worker, &(rank as u64)];
+        self.update_registry(sql, params).await.map(drop)
     }
 
     /// Checks that this process has the privileges, and can take the locks, that storing versions
     /// and subscriptions needs. Writes nothing.
-    pub fn check_writable(&self) -> StoreFuture<'_, ()> {
-        let op = Operation::new("check_writable", "cluster");
-        self.run(op, async move {
-            for sql in [
-                "INSERT INTO versions SELECT * FROM versions WHERE false",
-                "INSERT INTO subscriptions (paid_until) SELECT paid_until FROM subscriptions WHERE false",
-            ] {
-                self.write(sql, &[]).await?;
-            }
-            Ok(())
-        })
+    #[operation("cluster")]
+    pub async fn check_writable(&self) -> StoreResult<()> {
+        for sql in [
+            "INSERT INTO versions SELECT * FROM versions WHERE false",
+            "INSERT INTO subscriptions (paid_until) SELECT paid_until FROM subscriptions WHERE false",
+        ] {
+            self.write(sql, &[]).await?;
+        }
+        Ok(())
     }
 
     /// Publishes a process's health report, and the `settings` on which all processes must agree.
     /// Both expire after `ttl`. Other processes are not notified.
-    pub fn report_process<'a>(
-        &'a self,
+    #[operation("cluster")]
+    pub async fn report_process(
+        &self,
         id: Holder,
-        report: &'a ProcessReport,
-        settings: &'a str,
+        report: &ProcessReport,
+        settings: &str,
         ttl: Duration,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("report_process", "cluster");
-        self.run(op, async move {
-            let report = serde_json::to_string(report).map_err(|_| corrupt(MALFORMED_REPORT))?;
-            let params: Params = &[&id, &report, &settings, &to_milliseconds(ttl)];
-            self.write(self.backend.report_sql(), params)
-                .await
-                .map(drop)
-        })
+    ) -> StoreResult<()> {
+        let report = serde_json::to_string(report).map_err(|_| corrupt(MALFORMED_REPORT))?;
+        let params: Params = &[&id, &report, &settings, &to_milliseconds(ttl)];
+        self.write(self.backend.report_sql(), params)
+            .await
+            .map(drop)
     }
 
     /// Returns each distinct `settings` text that the processes with unexpired reports have
     /// published. More than one result means that the processes disagree on settings that they must
     /// share.
-    pub fn process_settings(&self) -> StoreFuture<'_, Vec<String>> {
-        let op = Operation::new("process_settings", "cluster");
-        self.run(op, async move {
-            let remaining = self.backend.remaining_ttl_sql();
-            let sql = format!("SELECT DISTINCT settings FROM processes WHERE {remaining} > 0");
-            self.read_all(Sql::generated(sql), &[]).await
-        })
+    #[operation("cluster")]
+    pub async fn process_settings(&self) -> StoreResult<Vec<String>> {
+        let remaining = self.backend.remaining_ttl_sql();
+        let sql = format!("SELECT DISTINCT settings FROM processes WHERE {remaining} > 0");
+        self.read_all(Sql::generated(sql), &[]).await
     }
 
     /// Deletes a process's report, and all expired ones.
-    pub fn remove_process(&self, id: Holder) -> StoreFuture<'_, ()> {
-        let op = Operation::new("remove_process", "cluster");
-        self.run(op, async move {
-            let remaining = self.backend.remaining_ttl_sql();
-            let sql = format!("DELETE FROM processes WHERE id = $1 OR {remaining} <= 0");
-            self.write(Sql::generated(sql), &[&id]).await.map(drop)
-        })
+    #[operation("cluster")]
+    pub async fn remove_process(&self, id: Holder) -> StoreResult<()> {
+        let remaining = self.backend.remaining_ttl_sql();
+        let sql = format!("DELETE FROM processes WHERE id = $1 OR {remaining} <= 0");
+        self.write(Sql::generated(sql), &[&id]).await.map(drop)
     }
 
     /// Returns the live workers, the processes' health reports and the unexpired leases, all read
     /// at one instant.
-    pub fn cluster_snapshot(&self) -> StoreFuture<'_, ClusterSnapshot> {
-        let op = Operation::new("cluster_snapshot", "cluster").with_kind(Read);
-        self.run(op, async move {
-            let sql = snapshot_sql(self.backend.remaining_ttl_sql());
-            let rows = self.backend.fetch(Access::Coordination, sql, &[]).await?;
-            decode_snapshot(self.backend.shards(), &rows)
-        })
+    #[operation("cluster", Read)]
+    pub async fn cluster_snapshot(&self) -> StoreResult<ClusterSnapshot> {
+        let sql = snapshot_sql(self.backend.remaining_ttl_sql());
+        let rows = self.backend.fetch(Access::Coordination, sql, &[]).await?;
+        decode_snapshot(self.backend.shards(), &rows)
     }
 
     /// Fails with [`StoreError::Fenced`](crate::StoreError::Fenced) if the leader's term is over.
-    pub fn check_leader<'a>(&'a self, leader: &'a LeaderLease) -> StoreFuture<'a, ()> {
-        let op = Operation::new("check_leader", "cluster").with_kind(Read);
-        self.run(op, async move {
-            let tx = self
-                .begin_fenced(TransactionKind::Plain, leader.lease(), &[])
-                .await?;
-            tx.roll_back().await
-        })
+    #[operation("cluster", Read)]
+    pub async fn check_leader(&self, leader: &LeaderLease) -> StoreResult<()> {
+        let tx = self
+            .begin_fenced(TransactionKind::Plain, leader.lease(), &[])
+            .await?;
+        tx.roll_back().await
     }
 
     /// Wakes the listeners of `topic` in every process.
-    pub fn notify(&self, topic: Topic) -> StoreFuture<'_, ()> {
-        let op = Operation::new("notify", "cluster").with_kind(Read);
-        self.run(op, self.backend.notify(topic))
+    #[operation("cluster", Read)]
+    pub async fn notify(&self, topic: Topic) -> StoreResult<()> {
+        self.backend.notify(topic).await
     }
 
     /// Subscribes to the notifications of `topic`. Subscribe first and read the watched state

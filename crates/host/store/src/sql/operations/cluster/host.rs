@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use store_macros::operation;
 
-use crate::error::{StoreError, StoreFuture, StoreResult};
-use crate::middleware::OperationKind::{Commit, Read, Space};
-use crate::middleware::{Middleware, Operation};
+use crate::error::{StoreError, StoreResult};
+use crate::middleware::Middleware;
 use crate::model::{IntegrityCheck, LeaderLease, ServerIdentity};
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
@@ -94,52 +94,42 @@ const DEPENDENT_ROWS: [(&str, &str, &str); 7] = [
 
 impl Store {
     /// Returns the identity of the server and the database that this store is connected to now.
-    pub fn server_identity(&self) -> StoreFuture<'_, ServerIdentity> {
-        let op = Operation::new("server_identity", "cluster");
-        self.run(op, async move {
-            let row: Row = self.read_one(SERVER_IDENTITY, &[]).await?;
-            Ok(ServerIdentity {
-                lineage: row.get(0)?,
-                timeline: u64::from_str_radix(row.get(1)?, 16).unwrap_or(0),
-                started_at: row.get(2)?,
-            })
+    #[operation("cluster")]
+    pub async fn server_identity(&self) -> StoreResult<ServerIdentity> {
+        let row: Row = self.read_one(SERVER_IDENTITY, &[]).await?;
+        Ok(ServerIdentity {
+            lineage: row.get(0)?,
+            timeline: u64::from_str_radix(row.get(1)?, 16).unwrap_or(0),
+            started_at: row.get(2)?,
         })
     }
 
     /// Returns the name of a host-wide table that is empty although other rows depend on it, as
     /// after loading a dump in which that table failed.
-    pub fn missing_table(&self) -> StoreFuture<'_, Option<&'static str>> {
-        let op = Operation::new("missing_table", "recovery");
-        self.run(op, async move {
-            for (table, rows, dependents) in DEPENDENT_ROWS {
-                let sql = format!(
-                    "SELECT CASE WHEN EXISTS (SELECT 1 FROM {rows}) THEN false
-                        ELSE EXISTS (SELECT 1 FROM {dependents}) END"
-                );
-                if self.read_one(Sql::generated(sql), &[]).await? {
-                    return Ok(Some(table));
-                }
+    #[operation("recovery")]
+    pub async fn missing_table(&self) -> StoreResult<Option<&'static str>> {
+        for (table, rows, dependents) in DEPENDENT_ROWS {
+            let sql = format!(
+                "SELECT CASE WHEN EXISTS (SELECT 1 FROM {rows}) THEN false
+                    ELSE EXISTS (SELECT 1 FROM {dependents}) END"
+            );
+            if self.read_one(Sql::generated(sql), &[]).await? {
+                return Ok(Some(table));
             }
-            Ok(None)
-        })
+        }
+        Ok(None)
     }
 
     /// Sets a property, or removes it if `value` is `None`.
-    pub fn set_host_property<'a>(
-        &'a self,
-        name: &'a str,
-        value: Option<&'a str>,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("set_host_property", "control");
-        self.run(op, async move {
-            let set = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
-                ON CONFLICT (name) DO UPDATE SET value = excluded.value";
-            let remove = "DELETE FROM host_properties WHERE name = $1";
-            match value {
-                Some(value) => self.write(set, &[&name, &value]).await.map(drop),
-                None => self.write(remove, &[&name]).await.map(drop),
-            }
-        })
+    #[operation("control")]
+    pub async fn set_host_property(&self, name: &str, value: Option<&str>) -> StoreResult<()> {
+        let set = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
+            ON CONFLICT (name) DO UPDATE SET value = excluded.value";
+        let remove = "DELETE FROM host_properties WHERE name = $1";
+        match value {
+            Some(value) => self.write(set, &[&name, &value]).await.map(drop),
+            None => self.write(remove, &[&name]).await.map(drop),
+        }
     }
 
     /// Returns a handle on the same connections whose operations also pass through `middleware`,
@@ -151,36 +141,26 @@ impl Store {
     }
 
     /// Returns a host-wide property, such as the host's DID.
-    pub fn host_property<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<String>> {
-        let op = Operation::new("host_property", "control").with_kind(Read);
-        self.run(op, async move {
-            let sql = "SELECT value FROM host_properties WHERE name = $1";
-            self.read_optional(sql, &[&name]).await
-        })
+    #[operation("control", Read)]
+    pub async fn host_property(&self, name: &str) -> StoreResult<Option<String>> {
+        let sql = "SELECT value FROM host_properties WHERE name = $1";
+        self.read_optional(sql, &[&name]).await
     }
 
     /// Sets a property unless it exists, and returns the stored value.
-    pub fn init_host_property<'a>(
-        &'a self,
-        name: &'a str,
-        value: &'a str,
-    ) -> StoreFuture<'a, String> {
-        let op = Operation::new("init_host_property", "control").with_kind(Space);
-        self.run(op, async move {
-            let mut stored = self
-                .write_returning(INIT_PROPERTY, &[&name, &value])
-                .await?;
-            row::required(stored.pop())
-        })
+    #[operation("control", Space)]
+    pub async fn init_host_property(&self, name: &str, value: &str) -> StoreResult<String> {
+        let mut stored = self
+            .write_returning(INIT_PROPERTY, &[&name, &value])
+            .await?;
+        row::required(stored.pop())
     }
 
     /// Checks that the database accepts new data, by writing and deleting 128 KiB. Needs no lease.
-    pub fn probe(&self) -> StoreFuture<'_, ()> {
-        let op = Operation::new("probe", "probe").with_kind(Commit);
-        self.run(op, async move {
-            self.ensure_room(PROBE_BYTES).await?;
-            self.backend.probe().await
-        })
+    #[operation("probe", Commit)]
+    pub async fn probe(&self) -> StoreResult<()> {
+        self.ensure_room(PROBE_BYTES).await?;
+        self.backend.probe().await
     }
 
     /// Fails unless the disk has room for `bytes` of new data.
@@ -194,41 +174,39 @@ impl Store {
     /// On SQLite, erases deleted contents from the database's files and returns the freed pages to
     /// the disk. The method is cheap if nothing has changed, so call it often. It does nothing on
     /// Postgres, which has its own vacuum.
-    pub fn reclaim_disk(&self) -> StoreFuture<'_, ()> {
-        let op = Operation::new("reclaim_disk", "maintenance");
-        self.run(op, self.backend.reclaim_disk())
+    #[operation("maintenance")]
+    pub async fn reclaim_disk(&self) -> StoreResult<()> {
+        self.backend.reclaim_disk().await
     }
 
     /// Whether the SQLite database file passes an integrity check of the given `depth`, which reads
     /// the whole file. Always true on Postgres.
-    pub fn is_file_intact(&self, depth: IntegrityCheck) -> StoreFuture<'_, bool> {
-        let op = Operation::new("is_file_intact", "maintenance");
-        self.run(op, self.backend.is_file_intact(depth))
+    #[operation("maintenance")]
+    pub async fn is_file_intact(&self, depth: IntegrityCheck) -> StoreResult<bool> {
+        self.backend.is_file_intact(depth).await
     }
 
     /// Waits until all rows that were read so far are as durable as the database is configured to
     /// make them. Call this method before acknowledging data that another process may have written.
     /// If that process was interrupted during its commit, the data can be visible before it has
     /// reached the synchronous standby, and a failover could still lose it.
-    pub fn confirm_durable(&self) -> StoreFuture<'_, ()> {
-        let op = Operation::new("confirm_durable", "probe");
-        self.run(op, self.backend.confirm_durable())
+    #[operation("probe")]
+    pub async fn confirm_durable(&self) -> StoreResult<()> {
+        self.backend.confirm_durable().await
     }
 
     /// Returns Postgres's `synchronous_standby_names` if a commit has been waiting for a standby
     /// for five seconds. Writes nothing, because a test write would wait too. Without the role
     /// `pg_read_all_stats`, the store sees only the commits of its own role.
-    pub fn stuck_standby(&self) -> StoreFuture<'_, Option<String>> {
-        let op = Operation::new("stuck_standby", "cluster");
-        self.run(op, self.read_optional(STUCK_STANDBY, &[]))
+    #[operation("cluster")]
+    pub async fn stuck_standby(&self) -> StoreResult<Option<String>> {
+        self.read_optional(STUCK_STANDBY, &[]).await
     }
 
     /// Counts the spaces that await a restore, up to `limit`. Reads no other space's row.
-    pub fn count_spaces_to_restore(&self, limit: u64) -> StoreFuture<'_, u64> {
-        let op = Operation::new("count_spaces_to_restore", "recovery");
-        self.run(op, async move {
-            self.read_one(COUNT_TO_RESTORE, &[&limit]).await
-        })
+    #[operation("recovery")]
+    pub async fn count_spaces_to_restore(&self, limit: u64) -> StoreResult<u64> {
+        self.read_one(COUNT_TO_RESTORE, &[&limit]).await
     }
 
     /// Waits for operations in flight, then closes the database.
@@ -263,16 +241,14 @@ impl Store {
     /// Records that changed passes were waiting to be processed at the time `seen_at` or, with
     /// `None`, that no pass is waiting. Returns the time since which passes have been waiting
     /// without a break. Times are in seconds since 1970.
-    pub fn track_pass_backlog(&self, seen_at: Option<u64>) -> StoreFuture<'_, Option<u64>> {
-        let op = Operation::new("track_pass_backlog", "maintenance");
-        self.run(op, async move {
-            let mut tx = self.begin_hosting().await?;
-            let since = match seen_at {
-                Some(now) => tx.fetch_optional(RECORD_BACKLOG, &[&now]).await?,
-                None => tx.fetch_optional(CLEAR_BACKLOG, &[]).await?,
-            };
-            tx.commit().await?;
-            Ok(since)
-        })
+    #[operation("maintenance")]
+    pub async fn track_pass_backlog(&self, seen_at: Option<u64>) -> StoreResult<Option<u64>> {
+        let mut tx = self.begin_hosting().await?;
+        let since = match seen_at {
+            Some(now) => tx.fetch_optional(RECORD_BACKLOG, &[&now]).await?,
+            None => tx.fetch_optional(CLEAR_BACKLOG, &[]).await?,
+        };
+        tx.commit().await?;
+        Ok(since)
     }
 }

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use crate::error::StoreFuture;
+use store_macros::operation;
+
+use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::RateLimit;
 use crate::sql::Store;
@@ -30,29 +32,27 @@ impl Store {
     /// Atomically counts a request against the rate limit of `key`, and returns `None` if the
     /// request is allowed. If the key is throttled, writes nothing and returns the time to wait.
     /// `now` is in seconds since 1970.
-    pub fn charge_rate_limit<'a>(
-        &'a self,
-        key: &'a [u8; 32],
+    #[operation("rate_limit")]
+    pub async fn charge_rate_limit(
+        &self,
+        key: &[u8; 32],
         limit: RateLimit,
         now: u64,
-    ) -> StoreFuture<'a, Option<Duration>> {
-        let op = Operation::new("charge_rate_limit", "rate_limit");
-        self.run(op, async move {
-            let [time, cost, low, high] = limit.parameters(now);
-            loop {
-                let refilled_at = self.read_optional(SELECT, &[key]).await?;
-                if let Some(wait) = limit.wait(refilled_at, now) {
-                    return Ok(Some(wait));
-                }
-                if self
-                    .write(CHARGE, &[key, &time, &cost, &low, &high])
-                    .await?
-                    == 1
-                {
-                    return Ok(None);
-                }
+    ) -> StoreResult<Option<Duration>> {
+        let [time, cost, low, high] = limit.parameters(now);
+        loop {
+            let refilled_at = self.read_optional(SELECT, &[key]).await?;
+            if let Some(wait) = limit.wait(refilled_at, now) {
+                return Ok(Some(wait));
             }
-        })
+            if self
+                .write(CHARGE, &[key, &time, &cost, &low, &high])
+                .await?
+                == 1
+            {
+                return Ok(None);
+            }
+        }
     }
 
     /// Deletes the keys whose rate limit has fully refilled, and returns how many there were.

@@ -10,10 +10,10 @@ use minca_hosting::limits_report::StorageReport;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileRef};
+use store_macros::operation;
 
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
-use crate::middleware::OperationKind::Read;
 use crate::model::{AvailableStorage, StorageRequest};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
@@ -207,70 +207,64 @@ impl Store {
     /// Reports the storage that counts toward a payer's `ceiling`, ignoring reservations. In the
     /// report, `waiting_files` covers all files that are still to be fetched, and `is_full` is
     /// always false.
-    pub(crate) fn storage_report<'a>(
-        &'a self,
-        payer: &'a Subscription,
+    #[operation("subscriptions", Read)]
+    pub(crate) async fn storage_report(
+        &self,
+        payer: &Subscription,
         ceiling: u64,
         paid_plan_ended_at: Option<u64>,
-    ) -> StoreFuture<'a, StorageReport> {
-        let op = Operation::new("storage_report", "subscriptions").with_kind(Read);
-        self.run(op, async move {
-            let referrer = payer.referrer_id();
-            let params: Params = &[
-                &payer.id,
-                &referrer,
-                &referrer,
-                &i64::MAX,
-                &0_i64,
-                &paid_plan_ended_at,
-                &i64::MAX,
-            ];
-            let storage: PayerStorage = self.read_one(PAYER_STORAGE, params).await?;
-            Ok(StorageReport {
-                limit: ceiling.saturating_add(storage.paid_bytes(paid_plan_ended_at)),
-                used: storage.current,
-                retained: storage.total.saturating_sub(storage.current),
-                waiting_files: storage.pending,
-                is_full: false,
-            })
+    ) -> StoreResult<StorageReport> {
+        let referrer = payer.referrer_id();
+        let params: Params = &[
+            &payer.id,
+            &referrer,
+            &referrer,
+            &i64::MAX,
+            &0_i64,
+            &paid_plan_ended_at,
+            &i64::MAX,
+        ];
+        let storage: PayerStorage = self.read_one(PAYER_STORAGE, params).await?;
+        Ok(StorageReport {
+            limit: ceiling.saturating_add(storage.paid_bytes(paid_plan_ended_at)),
+            used: storage.current,
+            retained: storage.total.saturating_sub(storage.current),
+            waiting_files: storage.pending,
+            is_full: false,
         })
     }
 
     /// Returns the subset of `files` that does not count toward the size of `space` yet.
-    pub fn uncounted_files<'a>(
-        &'a self,
-        space: &'a ContentId,
+    #[operation("files", Read)]
+    pub async fn uncounted_files(
+        &self,
+        space: &ContentId,
         mut files: BTreeSet<FileRef>,
-    ) -> StoreFuture<'a, BTreeSet<FileRef>> {
-        let op = Operation::new("uncounted_files", "files").with_kind(Read);
-        self.run(op, async move {
-            let ids: Vec<FileId> = files.iter().map(|file| file.id).collect();
-            let wanted_after = self.now().await?.saturating_sub(PENDING_SECONDS);
-            let rows: Vec<Row> = self
-                .read_all(COUNTED_FILES, &[space, &ids, &wanted_after])
-                .await?;
-            for row in rows {
-                files.remove(&FileRef {
-                    id: row.get(0)?,
-                    size: row.get(1)?,
-                });
-            }
-            Ok(files)
-        })
+    ) -> StoreResult<BTreeSet<FileRef>> {
+        let ids: Vec<FileId> = files.iter().map(|file| file.id).collect();
+        let wanted_after = self.now().await?.saturating_sub(PENDING_SECONDS);
+        let rows: Vec<Row> = self
+            .read_all(COUNTED_FILES, &[space, &ids, &wanted_after])
+            .await?;
+        for row in rows {
+            files.remove(&FileRef {
+                id: row.get(0)?,
+                size: row.get(1)?,
+            });
+        }
+        Ok(files)
     }
 
     /// Makes a space count toward `payer`, whose plan has no ceiling, so that it stops counting
     /// toward its previous payer's ceiling.
-    pub fn take_over_storage<'a>(
-        &'a self,
-        payer: &'a SubscriptionId,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("take_over_storage", "subscriptions");
-        self.run(op, async move {
-            let sql = "UPDATE spaces SET last_payer = $2 WHERE id = $1 AND last_payer <> $2";
-            self.write(sql, &[space, payer]).await.map(drop)
-        })
+    #[operation("subscriptions")]
+    pub async fn take_over_storage(
+        &self,
+        payer: &SubscriptionId,
+        space: &ContentId,
+    ) -> StoreResult<()> {
+        let sql = "UPDATE spaces SET last_payer = $2 WHERE id = $1 AND last_payer <> $2";
+        self.write(sql, &[space, payer]).await.map(drop)
     }
 }
 

@@ -6,11 +6,11 @@ use minca_hosting::billing::{Entry, LedgerState, Posting, Terms};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use serde::Serialize;
+use store_macros::operation;
 
 use super::subscription_row::decode_ledger;
 use super::{reviews, subscriptions};
-use crate::error::{StoreError, StoreFuture, StoreResult, corrupt};
-use crate::middleware::Operation;
+use crate::error::{StoreError, StoreResult, corrupt};
 use crate::model::{BackupState, LedgerPosition, ListedEntry, Milestone, RecordKey};
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
@@ -74,136 +74,120 @@ impl Store {
     /// A new posting also creates the subscription or raises its revision. The sweep deletes a
     /// subscription only at the revision that it has read, so a concurrent sweep cannot delete a
     /// subscription that has just received a posting.
-    pub fn append_to_ledger<'a>(
-        &'a self,
-        id: &'a SubscriptionId,
+    #[operation("subscriptions")]
+    pub async fn append_to_ledger(
+        &self,
+        id: &SubscriptionId,
         terms: Terms,
-        postings: &'a [Posting],
+        postings: &[Posting],
         now: u64,
-    ) -> StoreFuture<'a, Vec<Entry>> {
-        let op = Operation::new("append_to_ledger", "subscriptions");
-        self.run(op, async move {
-            let mut tx = self.begin_hosting().await?;
-            let (state, entries) = append(&mut tx, id, Some(terms), postings, now).await?;
-            save_and_commit(tx, id, &state).await?;
-            Ok(entries)
-        })
+    ) -> StoreResult<Vec<Entry>> {
+        let mut tx = self.begin_hosting().await?;
+        let (state, entries) = append(&mut tx, id, Some(terms), postings, now).await?;
+        save_and_commit(tx, id, &state).await?;
+        Ok(entries)
     }
 
     /// Atomically inserts the entries whose keys are new, with their original times, and recomputes
     /// the balance from the whole ledger. Entries that are [`BackupState::BackedUp`] come from the
     /// bucket, and also replace the rows that differ from them. Returns the number of rows written.
-    pub fn merge_into_ledger<'a>(
-        &'a self,
-        id: &'a SubscriptionId,
-        entries: &'a [Entry],
+    #[operation("subscriptions")]
+    pub async fn merge_into_ledger(
+        &self,
+        id: &SubscriptionId,
+        entries: &[Entry],
         backup: BackupState,
-    ) -> StoreFuture<'a, u64> {
-        let op = Operation::new("merge_into_ledger", "subscriptions");
-        self.run(op, async move {
-            let mut tx = self.begin_hosting().await?;
-            lock_balance(&mut tx, id).await?;
-            let inserted = insert_entries(&mut tx, id, entries, backup).await?;
-            let is_backed_up = backup == BackupState::BackedUp;
-            match tx.fetch_all(ENTRIES, &[id]).await {
-                // An entry was just repaired from the bucket, but another entry is still damaged,
-                // so the balance cannot be computed yet. Repairing the last damaged entry will
-                // update the balance.
-                Err(StoreError::Corrupt(_)) if is_backed_up && inserted > 0 => tx.commit().await?,
-                all => save_and_commit(tx, id, &LedgerState::fold(all?)).await?,
-            }
-            Ok(inserted)
-        })
+    ) -> StoreResult<u64> {
+        let mut tx = self.begin_hosting().await?;
+        lock_balance(&mut tx, id).await?;
+        let inserted = insert_entries(&mut tx, id, entries, backup).await?;
+        let is_backed_up = backup == BackupState::BackedUp;
+        match tx.fetch_all(ENTRIES, &[id]).await {
+            // An entry was just repaired from the bucket, but another entry is still damaged,
+            // so the balance cannot be computed yet. Repairing the last damaged entry will
+            // update the balance.
+            Err(StoreError::Corrupt(_)) if is_backed_up && inserted > 0 => tx.commit().await?,
+            all => save_and_commit(tx, id, &LedgerState::fold(all?)).await?,
+        }
+        Ok(inserted)
     }
 
     /// Whether the subscription's ledger already has an entry for each of `postings`. Entries are
     /// matched by key.
-    pub fn has_postings<'a>(
-        &'a self,
-        id: &'a SubscriptionId,
-        postings: &'a [Posting],
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("has_postings", "subscriptions");
-        self.run(op, async move {
-            for posting in postings {
-                if !self.read_one::<bool>(HAS_KEY, &[id, &posting.key]).await? {
-                    return Ok(false);
-                }
+    #[operation("subscriptions")]
+    pub async fn has_postings(
+        &self,
+        id: &SubscriptionId,
+        postings: &[Posting],
+    ) -> StoreResult<bool> {
+        for posting in postings {
+            if !self.read_one::<bool>(HAS_KEY, &[id, &posting.key]).await? {
+                return Ok(false);
             }
-            Ok(true)
-        })
+        }
+        Ok(true)
     }
 
     /// Whether the ledger of any of the subscriptions `ids` has no entries.
-    pub fn is_any_ledger_empty<'a>(&'a self, ids: &'a [SubscriptionId]) -> StoreFuture<'a, bool> {
-        let op = Operation::new("is_any_ledger_empty", "subscriptions");
-        self.run(op, async move { self.read_one(ANY_EMPTY, &[&ids]).await })
+    #[operation("subscriptions")]
+    pub async fn is_any_ledger_empty(&self, ids: &[SubscriptionId]) -> StoreResult<bool> {
+        self.read_one(ANY_EMPTY, &[&ids]).await
     }
 
     /// Returns all entries of a ledger, in no order.
-    pub fn ledger_entries<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Vec<Entry>> {
-        let op = Operation::new("ledger_entries", "subscriptions");
-        self.run(op, async move { self.read_all(ENTRIES, &[id]).await })
+    #[operation("subscriptions")]
+    pub async fn ledger_entries(&self, id: &SubscriptionId) -> StoreResult<Vec<Entry>> {
+        self.read_all(ENTRIES, &[id]).await
     }
 
     /// Returns at most `limit` entries of all ledgers. The entries of one ledger are adjacent, in no
     /// order. The next page begins after the last entry's `position`.
-    pub fn all_ledger_entries<'a>(
-        &'a self,
-        after: &'a LedgerPosition,
+    #[operation("maintenance")]
+    pub async fn all_ledger_entries(
+        &self,
+        after: &LedgerPosition,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<ListedEntry>> {
-        let op = Operation::new("all_ledger_entries", "maintenance");
-        self.run(op, async move {
-            self.read_all(PAGE, &[&after.id, &after.name, &limit]).await
-        })
+    ) -> StoreResult<Vec<ListedEntry>> {
+        self.read_all(PAGE, &[&after.id, &after.name, &limit]).await
     }
 
     /// Returns the stored state that a ledger's entries add up to, or the default state if the
     /// ledger has no entries.
-    pub fn ledger_state<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, LedgerState> {
-        let op = Operation::new("ledger_state", "subscriptions");
-        self.run(op, async move {
-            let state = self.read_optional(BALANCE, &[id]).await?;
-            Ok(state.unwrap_or_default())
-        })
+    #[operation("subscriptions")]
+    pub async fn ledger_state(&self, id: &SubscriptionId) -> StoreResult<LedgerState> {
+        let state = self.read_optional(BALANCE, &[id]).await?;
+        Ok(state.unwrap_or_default())
     }
 
     /// Returns the entry of a subscription's ledger that is named `name`, if there is one. An
     /// entry's name is the content id computed from its key.
-    pub fn ledger_entry<'a>(
-        &'a self,
-        id: &'a SubscriptionId,
-        name: &'a ContentId,
-    ) -> StoreFuture<'a, Option<Entry>> {
-        let op = Operation::new("ledger_entry", "subscriptions");
-        self.run(op, async move {
-            self.read_optional(BY_NAME, &[id, &name.to_string()]).await
-        })
+    #[operation("subscriptions")]
+    pub async fn ledger_entry(
+        &self,
+        id: &SubscriptionId,
+        name: &ContentId,
+    ) -> StoreResult<Option<Entry>> {
+        self.read_optional(BY_NAME, &[id, &name.to_string()]).await
     }
 
     /// Returns the time that a recurring job has recorded as its progress under `milestone`, in
     /// seconds since 1970. Returns `None` if the job has recorded none.
-    pub fn milestone(&self, milestone: Milestone) -> StoreFuture<'_, Option<u64>> {
-        let op = Operation::new("milestone", "maintenance");
-        self.run(op, async move {
-            let sql = "SELECT CAST(value AS bigint) FROM host_properties WHERE name = $1";
-            self.read_optional(sql, &[&milestone.name()]).await
-        })
+    #[operation("maintenance")]
+    pub async fn milestone(&self, milestone: Milestone) -> StoreResult<Option<u64>> {
+        let sql = "SELECT CAST(value AS bigint) FROM host_properties WHERE name = $1";
+        self.read_optional(sql, &[&milestone.name()]).await
     }
 
     /// Records `now` (seconds since 1970) as a recurring job's progress under `milestone`. The
     /// stored time is replaced even if it is later.
-    pub fn set_milestone(&self, milestone: Milestone, now: u64) -> StoreFuture<'_, ()> {
-        let op = Operation::new("set_milestone", "maintenance");
-        self.run(op, async move {
-            let sql = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
-                ON CONFLICT (name) DO UPDATE SET value = excluded.value";
-            let mut tx = self.begin_hosting().await?;
-            tx.execute(sql, &[&milestone.name(), &now.to_string()])
-                .await?;
-            tx.commit().await
-        })
+    #[operation("maintenance")]
+    pub async fn set_milestone(&self, milestone: Milestone, now: u64) -> StoreResult<()> {
+        let sql = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
+            ON CONFLICT (name) DO UPDATE SET value = excluded.value";
+        let mut tx = self.begin_hosting().await?;
+        tx.execute(sql, &[&milestone.name(), &now.to_string()])
+            .await?;
+        tx.commit().await
     }
 }
 

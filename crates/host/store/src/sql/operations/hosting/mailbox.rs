@@ -2,9 +2,9 @@
 
 use minca_record::hash::sha256;
 use minca_sync::relay::{Delivery, Item, Post, Refusal};
+use store_macros::operation;
 
-use crate::error::{StoreFuture, StoreResult};
-use crate::middleware::Operation;
+use crate::error::StoreResult;
 use crate::model::{MailUsage, MailboxUsage, NewMail};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
@@ -82,147 +82,124 @@ impl Store {
     /// Stores a blob. Returns a refusal instead if the blob would exceed one of the mailbox's
     /// quotas, given a mailbox of `capacity` bytes. Succeeds without a change if the topic already
     /// has the blob.
-    pub fn store_mail<'a>(
-        &'a self,
-        mail: &'a NewMail,
+    #[operation("mailbox")]
+    pub async fn store_mail(
+        &self,
+        mail: &NewMail,
         capacity: usize,
         now: u64,
-    ) -> StoreFuture<'a, Result<(), Refusal>> {
-        let op = Operation::new("store_mail", "mailbox");
-        self.run(op, async move {
-            let NewMail { post, source, ttl } = mail;
-            let id = sha256(post.blob.as_bytes());
-            let size = mail.size();
-            self.ensure_room(size as u64).await?;
-            let (mut tx, total_bytes) = self.lock_mailbox().await?;
-            let blobs: Vec<(bool, bool)> = tx
-                .fetch_all(TOPIC_BLOBS, &[&post.topic, &id, source, &now])
-                .await?;
-            if blobs.iter().any(|(is_same, _)| *is_same) {
-                tx.roll_back().await?;
-                return self.backend.confirm_durable().await.map(Ok);
-            }
-            let source_bytes: u64 = tx.fetch_one(SOURCE_BYTES, &[source]).await?;
-            let usage = MailUsage {
-                total_bytes: total_bytes as usize,
-                source_bytes: source_bytes as usize,
-                topic_blobs: blobs.len(),
-                source_blobs_in_topic: blobs.iter().filter(|(_, is_own)| *is_own).count(),
-            };
-            if let Err(refusal) = mail.check(&usage, capacity) {
-                return tx.roll_back().await.map(|()| Err(refusal));
-            }
-            insert(&mut tx, post, Some(id), *source, size, *ttl, now).await?;
-            tx.commit().await.map(Ok)
-        })
+    ) -> StoreResult<Result<(), Refusal>> {
+        let NewMail { post, source, ttl } = mail;
+        let id = sha256(post.blob.as_bytes());
+        let size = mail.size();
+        self.ensure_room(size as u64).await?;
+        let (mut tx, total_bytes) = self.lock_mailbox().await?;
+        let blobs: Vec<(bool, bool)> = tx
+            .fetch_all(TOPIC_BLOBS, &[&post.topic, &id, source, &now])
+            .await?;
+        if blobs.iter().any(|(is_same, _)| *is_same) {
+            tx.roll_back().await?;
+            return self.backend.confirm_durable().await.map(Ok);
+        }
+        let source_bytes: u64 = tx.fetch_one(SOURCE_BYTES, &[source]).await?;
+        let usage = MailUsage {
+            total_bytes: total_bytes as usize,
+            source_bytes: source_bytes as usize,
+            topic_blobs: blobs.len(),
+            source_blobs_in_topic: blobs.iter().filter(|(_, is_own)| *is_own).count(),
+        };
+        if let Err(refusal) = mail.check(&usage, capacity) {
+            return tx.roll_back().await.map(|()| Err(refusal));
+        }
+        insert(&mut tx, post, Some(id), *source, size, *ttl, now).await?;
+        tx.commit().await.map(Ok)
     }
 
     /// Whether a topic has a blob with this SHA-256 hash. Takes no lock.
-    pub fn has_mail<'a>(
-        &'a self,
-        topic: &'a str,
-        id: &'a [u8; 32],
-        now: u64,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("has_mail", "mailbox");
-        self.run(op, async move {
-            let params: Params = &[&topic, id, &0_i64, &now];
-            let blobs: Vec<(bool, bool)> = self.read_all(TOPIC_BLOBS, params).await?;
-            let is_stored = blobs.iter().any(|(is_same, _)| *is_same);
-            if is_stored {
-                self.backend.confirm_durable().await?;
-            }
-            Ok(is_stored)
-        })
+    #[operation("mailbox")]
+    pub async fn has_mail(&self, topic: &str, id: &[u8; 32], now: u64) -> StoreResult<bool> {
+        let params: Params = &[&topic, id, &0_i64, &now];
+        let blobs: Vec<(bool, bool)> = self.read_all(TOPIC_BLOBS, params).await?;
+        let is_stored = blobs.iter().any(|(is_same, _)| *is_same);
+        if is_stored {
+            self.backend.confirm_durable().await?;
+        }
+        Ok(is_stored)
     }
 
     /// Publishes a blob to the topic's current watchers: only [`Self::mail_after`] returns it, and
     /// a fetch does not. The blob expires after 30 seconds, and only a fixed number of the newest
     /// published blobs are kept.
-    pub fn publish_mail<'a>(&'a self, post: &'a Post, now: u64) -> StoreFuture<'a, ()> {
-        let op = Operation::new("publish_mail", "mailbox");
-        self.run(op, async move {
-            // The mailbox needs no explicit lock here, because `insert` locks its row when it
-            // allocates the sequence number.
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            insert(&mut tx, post, None, 0, 0, PUBLISHED_TTL, now).await?;
-            tx.execute(TRIM_PUBLISHED, &[&MAX_PUBLISHED]).await?;
-            tx.commit().await
-        })
+    #[operation("mailbox")]
+    pub async fn publish_mail(&self, post: &Post, now: u64) -> StoreResult<()> {
+        // The mailbox needs no explicit lock here, because `insert` locks its row when it
+        // allocates the sequence number.
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        insert(&mut tx, post, None, 0, 0, PUBLISHED_TTL, now).await?;
+        tx.execute(TRIM_PUBLISHED, &[&MAX_PUBLISHED]).await?;
+        tx.commit().await
     }
 
     /// Returns at most `limit` stored blobs of a topic with `seq > after`, oldest first. If `after`
     /// is 0, the topic's hosted link precedes them.
-    pub fn fetch_mail<'a>(
-        &'a self,
-        topic: &'a str,
+    #[operation("mailbox")]
+    pub async fn fetch_mail(
+        &self,
+        topic: &str,
         after: u64,
         limit: usize,
         now: u64,
-    ) -> StoreFuture<'a, Vec<Item>> {
-        let op = Operation::new("fetch_mail", "mailbox");
-        self.run(op, async move {
-            let mut rows: Vec<(u64, String)> = Vec::new();
-            if after == 0 {
-                let params: Params = &[&topic, &now];
-                let link: Option<String> = self.read_optional(HOSTED_LINK, params).await?;
-                rows.extend(link.map(|blob| (0, blob)));
-            }
-            let params: Params = &[&topic, &after, &limit, &now];
-            rows.append(&mut self.read_all(FETCH, params).await?);
-            let item = |(seq, blob)| Item {
-                seq: Some(seq),
-                blob,
-            };
-            Ok(rows.into_iter().map(item).collect())
-        })
+    ) -> StoreResult<Vec<Item>> {
+        let mut rows: Vec<(u64, String)> = Vec::new();
+        if after == 0 {
+            let params: Params = &[&topic, &now];
+            let link: Option<String> = self.read_optional(HOSTED_LINK, params).await?;
+            rows.extend(link.map(|blob| (0, blob)));
+        }
+        let params: Params = &[&topic, &after, &limit, &now];
+        rows.append(&mut self.read_all(FETCH, params).await?);
+        let item = |(seq, blob)| Item {
+            seq: Some(seq),
+            blob,
+        };
+        Ok(rows.into_iter().map(item).collect())
     }
 
     /// Returns at most `limit` blobs of all topics whose sequence numbers are above `after`, each
     /// with its number. Blobs that were only published to watchers are included. Blobs are
     /// committed in the order of their numbers, so a caller that continues from the last number
     /// misses none.
-    pub fn mail_after(
+    #[operation("mailbox")]
+    pub async fn mail_after(
         &self,
         after: u64,
         limit: usize,
         now: u64,
-    ) -> StoreFuture<'_, Vec<(u64, Delivery)>> {
-        let op = Operation::new("mail_after", "mailbox");
-        self.run(op, async move {
-            let rows: Vec<Row> = self.read_all(AFTER, &[&after, &limit, &now]).await?;
-            rows.iter().map(delivery).collect()
-        })
+    ) -> StoreResult<Vec<(u64, Delivery)>> {
+        let rows: Vec<Row> = self.read_all(AFTER, &[&after, &limit, &now]).await?;
+        rows.iter().map(delivery).collect()
     }
 
     /// Deletes a topic's stored blobs whose hashes are in `ids`, or all of the topic's stored blobs
     /// if `ids` is `None`. Returns the number deleted.
-    pub fn purge_mail<'a>(
-        &'a self,
-        topic: &'a str,
-        ids: Option<&'a [[u8; 32]]>,
-    ) -> StoreFuture<'a, u64> {
-        let op = Operation::new("purge_mail", "mailbox");
-        self.run(op, async move {
-            let params: Params = &[&topic, &ids.unwrap_or_default(), &ids.is_none()];
-            self.delete_mail(PURGE, params).await
-        })
+    #[operation("mailbox")]
+    pub async fn purge_mail(&self, topic: &str, ids: Option<&[[u8; 32]]>) -> StoreResult<u64> {
+        let params: Params = &[&topic, &ids.unwrap_or_default(), &ids.is_none()];
+        self.delete_mail(PURGE, params).await
     }
 
     /// Deletes a batch of expired blobs. Returns false if there were none.
-    pub fn expire_mail(&self, now: u64) -> StoreFuture<'_, bool> {
-        let op = Operation::new("expire_mail", "mailbox");
-        self.run(op, async move {
-            // Read first, so that the mailbox is not locked when nothing has expired.
-            let expired: Option<u64> = self.read_optional(HAS_EXPIRED, &[&now]).await?;
-            Ok(expired.is_some() && self.delete_mail(EXPIRE, &[&now, &EXPIRY_BATCH]).await? > 0)
-        })
+    #[operation("mailbox")]
+    pub async fn expire_mail(&self, now: u64) -> StoreResult<bool> {
+        // Read first, so that the mailbox is not locked when nothing has expired.
+        let expired: Option<u64> = self.read_optional(HAS_EXPIRED, &[&now]).await?;
+        Ok(expired.is_some() && self.delete_mail(EXPIRE, &[&now, &EXPIRY_BATCH]).await? > 0)
     }
 
     /// Returns the mailbox's size and last sequence number.
-    pub fn mailbox_usage(&self) -> StoreFuture<'_, MailboxUsage> {
-        let op = Operation::new("mailbox_usage", "mailbox");
-        self.run(op, async move { self.read_one(USAGE, &[]).await })
+    #[operation("mailbox")]
+    pub async fn mailbox_usage(&self) -> StoreResult<MailboxUsage> {
+        self.read_one(USAGE, &[]).await
     }
 }
 

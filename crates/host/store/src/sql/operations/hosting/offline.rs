@@ -4,10 +4,10 @@ use minca_hosting::billing::Posting;
 use minca_hosting::offline::OfflineSpace;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
+use store_macros::operation;
 
 use super::ledger;
-use crate::error::{StoreFuture, StoreResult, corrupt};
-use crate::middleware::Operation;
+use crate::error::{StoreResult, corrupt};
 use crate::sql::Store;
 use crate::sql::param::{Params, column};
 use crate::sql::row::Row;
@@ -72,62 +72,58 @@ const MARK_PAID: &str =
 impl Store {
     /// Returns the spaces that have unpaid time offline at `now`. The candidates are `space` and,
     /// if it is a carry space, the spaces of its passes.
-    pub fn offline_spaces<'a>(
-        &'a self,
-        space: &'a ContentId,
+    #[operation("subscriptions")]
+    pub async fn offline_spaces(
+        &self,
+        space: &ContentId,
         now: u64,
-    ) -> StoreFuture<'a, Vec<OfflineSpace>> {
-        let op = Operation::new("offline_spaces", "subscriptions");
-        self.run(op, async move {
-            let rows: Vec<Row> = self.read_all(OFFLINE, &[space, &now]).await?;
-            if rows.is_empty() {
-                return Ok(Vec::new());
-            }
-            let outages = self.outages().await?;
-            let decode = |row: Row| {
-                let since = row
-                    .get::<u64>("offline_since")?
-                    .max(row.get("excused_until")?);
-                let overlap = |&(start, end): &(u64, u64)| end.saturating_sub(since.max(start));
-                Ok(OfflineSpace {
-                    space: row.get("id")?,
-                    bytes: row.get("bytes")?,
-                    offline_at: row.get("offline_since")?,
-                    since: since + outages.iter().map(overlap).sum::<u64>(),
-                    until: row
-                        .get::<u64>("retain_until")?
-                        .max(row.get("charged_until")?),
-                    is_paused: row.get("is_paused")?,
-                    is_new: row.get("is_new")?,
-                })
-            };
-            rows.into_iter().map(decode).collect()
-        })
+    ) -> StoreResult<Vec<OfflineSpace>> {
+        let rows: Vec<Row> = self.read_all(OFFLINE, &[space, &now]).await?;
+        if rows.is_empty() {
+            return Ok(Vec::new());
+        }
+        let outages = self.outages().await?;
+        let decode = |row: Row| {
+            let since = row
+                .get::<u64>("offline_since")?
+                .max(row.get("excused_until")?);
+            let overlap = |&(start, end): &(u64, u64)| end.saturating_sub(since.max(start));
+            Ok(OfflineSpace {
+                space: row.get("id")?,
+                bytes: row.get("bytes")?,
+                offline_at: row.get("offline_since")?,
+                since: since + outages.iter().map(overlap).sum::<u64>(),
+                until: row
+                    .get::<u64>("retain_until")?
+                    .max(row.get("charged_until")?),
+                is_paused: row.get("is_paused")?,
+                is_new: row.get("is_new")?,
+            })
+        };
+        rows.into_iter().map(decode).collect()
     }
 
     /// Records that the host was down from `start` to `end` (seconds since 1970). An outage does
     /// not count toward any space's time offline. The new outage replaces whatever is recorded from
     /// `start` on, so the call is safe to repeat, and it corrects a false outage that a clock jump
     /// caused. Only the leader may call this method.
-    pub fn record_outage(&self, start: u64, end: u64) -> StoreFuture<'_, ()> {
-        let op = Operation::new("record_outage", "maintenance");
-        self.run(op, async move {
-            let earlier = self
-                .outages()
-                .await?
-                .into_iter()
-                .filter(|(earlier_start, _)| *earlier_start < start);
-            let mut outages: Vec<_> = earlier
-                .map(|(earlier_start, earlier_end)| (earlier_start, earlier_end.min(start)))
-                .collect();
-            outages.push((start, end));
-            let json = serde_json::json!(outages[outages.len().saturating_sub(MAX_OUTAGES)..]);
-            let sql = "INSERT INTO host_properties (name, value) VALUES ('outages', $1)
-                ON CONFLICT (name) DO UPDATE SET value = excluded.value";
-            let mut tx = self.begin_hosting().await?;
-            tx.execute(sql, &[&json.to_string()]).await?;
-            tx.commit().await
-        })
+    #[operation("maintenance")]
+    pub async fn record_outage(&self, start: u64, end: u64) -> StoreResult<()> {
+        let earlier = self
+            .outages()
+            .await?
+            .into_iter()
+            .filter(|(earlier_start, _)| *earlier_start < start);
+        let mut outages: Vec<_> = earlier
+            .map(|(earlier_start, earlier_end)| (earlier_start, earlier_end.min(start)))
+            .collect();
+        outages.push((start, end));
+        let json = serde_json::json!(outages[outages.len().saturating_sub(MAX_OUTAGES)..]);
+        let sql = "INSERT INTO host_properties (name, value) VALUES ('outages', $1)
+            ON CONFLICT (name) DO UPDATE SET value = excluded.value";
+        let mut tx = self.begin_hosting().await?;
+        tx.execute(sql, &[&json.to_string()]).await?;
+        tx.commit().await
     }
 
     /// The start and the end of each recorded outage, in order.
@@ -141,31 +137,29 @@ impl Store {
     /// Atomically marks the time offline of `spaces` as paid, and appends to the ledger of the
     /// subscription `id` those `postings` whose keys it lacks. Returns false, and changes nothing,
     /// if one of the spaces was paid for or hosted again after the caller read `spaces`.
-    pub fn pay_offline_time<'a>(
-        &'a self,
-        id: &'a SubscriptionId,
-        postings: &'a [Posting],
-        spaces: &'a [OfflineSpace],
+    #[operation("subscriptions")]
+    pub async fn pay_offline_time(
+        &self,
+        id: &SubscriptionId,
+        postings: &[Posting],
+        spaces: &[OfflineSpace],
         now: u64,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("pay_offline_time", "subscriptions");
-        self.run(op, async move {
-            let mut tx = self.begin_hosting().await?;
-            let mut state = None;
-            if !postings.is_empty() {
-                state = Some(ledger::append(&mut tx, id, None, postings, now).await?.0);
-            }
-            let ids = column(spaces, |offline| offline.space);
-            tx.lock_spaces(&ids).await?;
-            let params: Params = &[&ids, &now, &(now + PREPAID_SECONDS)];
-            if tx.execute(MARK_PAID, params).await? != ids.len() as u64 {
-                return tx.roll_back().await.map(|()| false);
-            }
-            match state {
-                Some(state) => ledger::save_and_commit(tx, id, &state).await?,
-                None => tx.commit().await?,
-            }
-            Ok(true)
-        })
+    ) -> StoreResult<bool> {
+        let mut tx = self.begin_hosting().await?;
+        let mut state = None;
+        if !postings.is_empty() {
+            state = Some(ledger::append(&mut tx, id, None, postings, now).await?.0);
+        }
+        let ids = column(spaces, |offline| offline.space);
+        tx.lock_spaces(&ids).await?;
+        let params: Params = &[&ids, &now, &(now + PREPAID_SECONDS)];
+        if tx.execute(MARK_PAID, params).await? != ids.len() as u64 {
+            return tx.roll_back().await.map(|()| false);
+        }
+        match state {
+            Some(state) => ledger::save_and_commit(tx, id, &state).await?,
+            None => tx.commit().await?,
+        }
+        Ok(true)
     }
 }

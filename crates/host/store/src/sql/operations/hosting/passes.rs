@@ -9,13 +9,13 @@ use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH};
+use store_macros::operation;
 
 use super::attachments::is_suspended;
 use super::subscription_row::BY_CARRY_SPACE;
 use super::{hosting_state, reviews};
 use crate::codec;
-use crate::error::{StoreFuture, StoreResult};
-use crate::middleware::Operation;
+use crate::error::StoreResult;
 use crate::model::{
     ChangeKind, ChangedPass, Lease, NewSpace, PassTarget, Shard, SubscriptionChange, WriteOutcome,
 };
@@ -299,48 +299,43 @@ impl Store {
     /// Returns at most `limit` unprocessed passes in a shard's hosted carry spaces, oldest first. A
     /// commit queues the passes it changes. An access change or attaching a carry space queues all
     /// of that space's passes.
-    pub fn changed_passes(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ChangedPass>> {
-        let op = Operation::new("changed_passes", "subscriptions");
-        self.run(op, async move {
-            self.read_all(CHANGED_IN_SHARD, &[&shard, &limit]).await
-        })
+    #[operation("subscriptions")]
+    pub async fn changed_passes(
+        &self,
+        shard: Shard,
+        limit: usize,
+    ) -> StoreResult<Vec<ChangedPass>> {
+        self.read_all(CHANGED_IN_SHARD, &[&shard, &limit]).await
     }
 
     /// Like [`Self::changed_passes`], for one carry space.
-    pub fn changed_passes_in<'a>(
-        &'a self,
-        carry_space: &'a ContentId,
+    #[operation("subscriptions")]
+    pub async fn changed_passes_in(
+        &self,
+        carry_space: &ContentId,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<ChangedPass>> {
-        let op = Operation::new("changed_passes_in", "subscriptions");
-        self.run(op, async move {
-            self.read_all(CHANGED_IN_CARRY_SPACE, &[carry_space, &limit])
-                .await
-        })
+    ) -> StoreResult<Vec<ChangedPass>> {
+        self.read_all(CHANGED_IN_CARRY_SPACE, &[carry_space, &limit])
+            .await
     }
 
     /// Queues all passes of a carry space again if one of its pass records has no row in `passes`.
     /// Such a pass is either invalid or has lost its row, and only the carry space's worker can
     /// tell which.
-    pub fn queue_unrecorded_passes<'a>(
-        &'a self,
-        carry_space: &'a ContentId,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("queue_unrecorded_passes", "subscriptions");
-        self.run(op, async move {
-            if !self
-                .read_one::<bool>(HAS_UNRECORDED, &[carry_space, &PASSES])
-                .await?
-            {
-                return Ok(());
-            }
-            let mut tx = self.begin_hosting().await?;
-            tx.lock_carry_spaces(&[*carry_space]).await?;
-            tx.lock_spaces(&[*carry_space]).await?;
-            queue_all(&mut tx, &[*carry_space]).await?;
-            outbox::enqueue(&mut tx, &[*carry_space], ChangeKind::Hosting).await?;
-            tx.commit().await
-        })
+    #[operation("subscriptions")]
+    pub async fn queue_unrecorded_passes(&self, carry_space: &ContentId) -> StoreResult<()> {
+        if !self
+            .read_one::<bool>(HAS_UNRECORDED, &[carry_space, &PASSES])
+            .await?
+        {
+            return Ok(());
+        }
+        let mut tx = self.begin_hosting().await?;
+        tx.lock_carry_spaces(&[*carry_space]).await?;
+        tx.lock_spaces(&[*carry_space]).await?;
+        queue_all(&mut tx, &[*carry_space]).await?;
+        outbox::enqueue(&mut tx, &[*carry_space], ChangeKind::Hosting).await?;
+        tx.commit().await
     }
 
     /// Records the result of processing the queued pass `changed`, and dequeues it. `target` is the
@@ -352,120 +347,118 @@ impl Store {
     /// pass is [released](Self::change_passes). Otherwise the space is retained until `delete_at`
     /// (seconds since 1970), or until the latest deletion date that the carry space's subscriptions
     /// were given, if that is later.
-    pub fn apply_pass<'a>(
-        &'a self,
-        lease: &'a Lease,
-        changed: &'a ChangedPass,
-        target: Option<&'a PassTarget>,
+    #[operation("subscriptions")]
+    pub async fn apply_pass(
+        &self,
+        lease: &Lease,
+        changed: &ChangedPass,
+        target: Option<&PassTarget>,
         delete_at: u64,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("apply_pass", "subscriptions");
-        self.run(op, async move {
-            let ChangedPass {
-                carry_space,
-                key,
-                version,
-            } = changed;
-            self.check_shard(lease, carry_space)?;
+    ) -> StoreResult<()> {
+        let ChangedPass {
+            carry_space,
+            key,
+            version,
+        } = changed;
+        self.check_shard(lease, carry_space)?;
 
-            let now = match target {
-                Some(_) => 0,
-                None => self.now().await?,
-            };
-            if target.is_none() {
-                Box::pin(self.record_deleted_pass(changed, now)).await?;
+        let now = match target {
+            Some(_) => 0,
+            None => self.now().await?,
+        };
+        if target.is_none() {
+            Box::pin(self.record_deleted_pass(changed, now)).await?;
+        }
+
+        let kind = TransactionKind::ChangeReferences;
+        let mut tx = self.begin_fenced(kind, lease, &[]).await?;
+        tx.lock_carry_spaces(&[*carry_space]).await?;
+        let row = tx
+            .fetch_optional(CURRENT_TARGET, &[carry_space, key])
+            .await?;
+        let Some(row): Option<Row> = row else {
+            return tx.roll_back().await;
+        };
+
+        let old_space: Option<ContentId> = row.get(0)?;
+        let was_withdrawn = row.get::<bool>(1)?;
+        let new_space = target.map(|target| target.space.space);
+        let mut restored = None;
+        if old_space.is_none() && new_space.is_none() {
+            restored = withdrawn_before_restore(&mut tx, carry_space, key).await?;
+        }
+
+        let mut affected: Vec<ContentId> = old_space.into_iter().chain(new_space).collect();
+        affected.extend(restored.iter().map(|(space, _)| space.space));
+        affected.dedup();
+        // Besides the affected spaces, lock the carry space's own row in `spaces`. A commit to
+        // the carry space needs that lock, so it cannot queue a newer version of the pass
+        // during this transaction.
+        let locked = tx
+            .lock_spaces(&[&[*carry_space], &affected[..]].concat())
+            .await?;
+        let is_latest: bool = tx.fetch_one(DEQUEUE, &[carry_space, key, version]).await?;
+        if !is_latest {
+            return tx.roll_back().await;
+        }
+
+        if let Some((space, at)) = &restored {
+            upsert(&mut tx, carry_space, key, space, QuotaWait::None).await?;
+            tx.execute(WITHDRAW_PASS, &[carry_space, key, at]).await?;
+        }
+
+        let unpaid_at = target.and_then(|target| target.unpaid_at);
+        let keeps_row = match new_space {
+            Some(_) if was_withdrawn => {
+                tx.execute(UNDO_WITHDRAWAL, &[carry_space, key, &unpaid_at])
+                    .await?
+                    > 0
             }
-
-            let kind = TransactionKind::ChangeReferences;
-            let mut tx = self.begin_fenced(kind, lease, &[]).await?;
-            tx.lock_carry_spaces(&[*carry_space]).await?;
-            let row = tx
-                .fetch_optional(CURRENT_TARGET, &[carry_space, key])
-                .await?;
-            let Some(row): Option<Row> = row else {
-                return tx.roll_back().await;
-            };
-
-            let old_space: Option<ContentId> = row.get(0)?;
-            let was_withdrawn = row.get::<bool>(1)?;
-            let new_space = target.map(|target| target.space.space);
-            let mut restored = None;
-            if old_space.is_none() && new_space.is_none() {
-                restored = withdrawn_before_restore(&mut tx, carry_space, key).await?;
-            }
-
-            let mut affected: Vec<ContentId> = old_space.into_iter().chain(new_space).collect();
-            affected.extend(restored.iter().map(|(space, _)| space.space));
-            affected.dedup();
-            // Besides the affected spaces, lock the carry space's own row in `spaces`. A commit to
-            // the carry space needs that lock, so it cannot queue a newer version of the pass
-            // during this transaction.
-            let locked = tx
-                .lock_spaces(&[&[*carry_space], &affected[..]].concat())
-                .await?;
-            let is_latest: bool = tx.fetch_one(DEQUEUE, &[carry_space, key, version]).await?;
-            if !is_latest {
-                return tx.roll_back().await;
-            }
-
-            if let Some((space, at)) = &restored {
-                upsert(&mut tx, carry_space, key, space, QuotaWait::None).await?;
-                tx.execute(WITHDRAW_PASS, &[carry_space, key, at]).await?;
-            }
-
-            let unpaid_at = target.and_then(|target| target.unpaid_at);
-            let keeps_row = match new_space {
-                Some(_) if was_withdrawn => {
-                    tx.execute(UNDO_WITHDRAWAL, &[carry_space, key, &unpaid_at])
-                        .await?
-                        > 0
-                }
-                Some(_) => old_space == new_space,
-                None if was_withdrawn => true,
-                None => tx.execute(WITHDRAW_PASS, &[carry_space, key, &now]).await? > 0,
-            };
-            if old_space.is_some() && !keeps_row {
-                let did_retain = tx.fetch_optional(DELETE_PASS, &[carry_space, key]).await?;
-                if did_retain == Some(true) {
-                    let kept_until: u64 = tx.fetch_one(KEPT_UNTIL, &[carry_space]).await?;
-                    tx.execute(RETAIN_SPACE, &[&old_space, &delete_at.max(kept_until), key])
-                        .await?;
-                }
-            }
-
-            if let Some(PassTarget {
-                space,
-                is_waiting,
-                exceeds_ceiling,
-                reader_key,
-                ..
-            }) = target
-            {
-                if old_space.is_some() {
-                    tx.execute(FORGET_REMOVAL, &[carry_space, &space.space])
-                        .await?;
-                }
-                let wait = match (is_waiting, exceeds_ceiling) {
-                    (false, _) => QuotaWait::None,
-                    (true, false) => QuotaWait::UnlessStored,
-                    (true, true) => QuotaWait::EvenIfStored,
-                };
-                upsert(&mut tx, carry_space, key, space, wait).await?;
-                let sql = "UPDATE passes SET reader_key = $3
-                    WHERE carry_space = $1 AND key = $2 AND reader_key IS DISTINCT FROM $3";
-                tx.execute(sql, &[carry_space, key, reader_key]).await?;
-            }
-
-            if let Some(at) = unpaid_at {
-                let oldest = at.saturating_sub(MAX_UNCLAIMED_SECONDS);
-                tx.execute(WITHHOLD_UNPAID, &[carry_space, key, &at, &oldest])
+            Some(_) => old_space == new_space,
+            None if was_withdrawn => true,
+            None => tx.execute(WITHDRAW_PASS, &[carry_space, key, &now]).await? > 0,
+        };
+        if old_space.is_some() && !keeps_row {
+            let did_retain = tx.fetch_optional(DELETE_PASS, &[carry_space, key]).await?;
+            if did_retain == Some(true) {
+                let kept_until: u64 = tx.fetch_one(KEPT_UNTIL, &[carry_space]).await?;
+                tx.execute(RETAIN_SPACE, &[&old_space, &delete_at.max(kept_until), key])
                     .await?;
             }
+        }
 
-            hosting_state::recompute(&mut tx, &affected, &locked).await?;
-            reviews::request(&mut tx, None, Some(carry_space)).await?;
-            tx.commit().await
-        })
+        if let Some(PassTarget {
+            space,
+            is_waiting,
+            exceeds_ceiling,
+            reader_key,
+            ..
+        }) = target
+        {
+            if old_space.is_some() {
+                tx.execute(FORGET_REMOVAL, &[carry_space, &space.space])
+                    .await?;
+            }
+            let wait = match (is_waiting, exceeds_ceiling) {
+                (false, _) => QuotaWait::None,
+                (true, false) => QuotaWait::UnlessStored,
+                (true, true) => QuotaWait::EvenIfStored,
+            };
+            upsert(&mut tx, carry_space, key, space, wait).await?;
+            let sql = "UPDATE passes SET reader_key = $3
+                WHERE carry_space = $1 AND key = $2 AND reader_key IS DISTINCT FROM $3";
+            tx.execute(sql, &[carry_space, key, reader_key]).await?;
+        }
+
+        if let Some(at) = unpaid_at {
+            let oldest = at.saturating_sub(MAX_UNCLAIMED_SECONDS);
+            tx.execute(WITHHOLD_UNPAID, &[carry_space, key, &at, &oldest])
+                .await?;
+        }
+
+        hosting_state::recompute(&mut tx, &affected, &locked).await?;
+        reviews::request(&mut tx, None, Some(carry_space)).await?;
+        tx.commit().await
     }
 
     /// Records in the carry space's subscriptions that `pass` is about to be deleted, if another
@@ -501,115 +494,106 @@ impl Store {
     /// Dequeues passes of one carry space whose effect has not changed, in one transaction.
     /// `are_recorded` says whether the passes are expected to have rows in `passes`. If so, a pass
     /// whose row has since been deleted stays in the queue.
-    pub fn dequeue_passes<'a>(
-        &'a self,
-        lease: &'a Lease,
-        carry_space: &'a ContentId,
-        passes: &'a [ChangedPass],
+    #[operation("subscriptions")]
+    pub async fn dequeue_passes(
+        &self,
+        lease: &Lease,
+        carry_space: &ContentId,
+        passes: &[ChangedPass],
         are_recorded: bool,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("dequeue_passes", "subscriptions");
-        self.run(op, async move {
-            let (mut tx, _) = self.begin_for_space(lease, carry_space).await?;
-            let versions = column(passes, |pass| pass.version);
-            // A change that was queued again during processing (`is_requeued`) stays for another
-            // run, and only loses that flag.
-            let sql = "DELETE FROM changed_passes
-                WHERE carry_space = $1 AND version = ANY ($2) AND NOT is_requeued AND (NOT $3 OR (
-                    SELECT true FROM passes p WHERE p.carry_space = $1 AND p.key = changed_passes.key
-                ))";
-            tx.execute(sql, &[carry_space, &versions, &are_recorded]).await?;
-            let sql = "UPDATE changed_passes SET is_requeued = false
-                WHERE carry_space = $1 AND version = ANY ($2)";
-            tx.execute(sql, &[carry_space, &versions]).await?;
-            tx.commit().await
-        })
+    ) -> StoreResult<()> {
+        let (mut tx, _) = self.begin_for_space(lease, carry_space).await?;
+        let versions = column(passes, |pass| pass.version);
+        // A change that was queued again during processing (`is_requeued`) stays for another
+        // run, and only loses that flag.
+        let sql = "DELETE FROM changed_passes
+            WHERE carry_space = $1 AND version = ANY ($2) AND NOT is_requeued AND (NOT $3 OR (
+                SELECT true FROM passes p WHERE p.carry_space = $1 AND p.key = changed_passes.key
+            ))";
+        tx.execute(sql, &[carry_space, &versions, &are_recorded])
+            .await?;
+        let sql = "UPDATE changed_passes SET is_requeued = false
+            WHERE carry_space = $1 AND version = ANY ($2)";
+        tx.execute(sql, &[carry_space, &versions]).await?;
+        tx.commit().await
     }
 
     /// Like [`Self::apply_pass`], but for the short links of one carry space, in one transaction.
     /// Changed links are queued together with changed passes. Only the newest links that have not
     /// expired by `now` (seconds since 1970) are kept, and an unchanged link is not rewritten.
-    pub fn apply_links<'a>(
-        &'a self,
-        lease: &'a Lease,
-        carry_space: &'a ContentId,
-        links: &'a [(ChangedPass, Option<HostedLink>)],
+    #[operation("subscriptions")]
+    pub async fn apply_links(
+        &self,
+        lease: &Lease,
+        carry_space: &ContentId,
+        links: &[(ChangedPass, Option<HostedLink>)],
         now: u64,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("apply_links", "subscriptions");
-        self.run(op, async move {
-            self.check_shard(lease, carry_space)?;
-            let kind = TransactionKind::ChangeReferences;
-            let mut tx = self.begin_fenced(kind, lease, &[]).await?;
-            tx.lock_carry_spaces(&[*carry_space]).await?;
-            tx.lock_spaces(&[*carry_space]).await?;
-            tx.execute(DELETE_EXPIRED_LINKS, &[carry_space, &now])
-                .await?;
+    ) -> StoreResult<()> {
+        self.check_shard(lease, carry_space)?;
+        let kind = TransactionKind::ChangeReferences;
+        let mut tx = self.begin_fenced(kind, lease, &[]).await?;
+        tx.lock_carry_spaces(&[*carry_space]).await?;
+        tx.lock_spaces(&[*carry_space]).await?;
+        tx.execute(DELETE_EXPIRED_LINKS, &[carry_space, &now])
+            .await?;
 
-            let is_live = |link: &&HostedLink| link.until.is_none_or(|until| until > now);
-            let mut inserts = Vec::new();
-            for (ChangedPass { key, version, .. }, link) in links {
-                let is_latest: bool = tx.fetch_one(DEQUEUE, &[carry_space, key, version]).await?;
-                if !is_latest {
-                    continue;
-                }
-
-                let link = link.as_ref().filter(is_live);
-                let written_at = link.map(|link| link.written_at);
-                let until = link.and_then(|link| link.until);
-                let params: Params = &[carry_space, key, &written_at, &until];
-                tx.execute(DELETE_CHANGED_LINK, params).await?;
-                inserts.extend(link.map(|link| (key, link)));
+        let is_live = |link: &&HostedLink| link.until.is_none_or(|until| until > now);
+        let mut inserts = Vec::new();
+        for (ChangedPass { key, version, .. }, link) in links {
+            let is_latest: bool = tx.fetch_one(DEQUEUE, &[carry_space, key, version]).await?;
+            if !is_latest {
+                continue;
             }
 
-            // Insert after all deletions, because those may bring the number of links below the
-            // limit.
-            for (key, link) in inserts {
-                let HostedLink {
-                    topic,
-                    blob,
-                    written_at,
-                    until,
-                } = link;
-                let params: Params =
-                    &[carry_space, key, written_at, until, topic, blob, &MAX_LINKS];
-                tx.execute(INSERT_LINK, params).await?;
-            }
+            let link = link.as_ref().filter(is_live);
+            let written_at = link.map(|link| link.written_at);
+            let until = link.and_then(|link| link.until);
+            let params: Params = &[carry_space, key, &written_at, &until];
+            tx.execute(DELETE_CHANGED_LINK, params).await?;
+            inserts.extend(link.map(|link| (key, link)));
+        }
 
-            tx.execute(TRIM_LINKS, &[carry_space, &MAX_LINKS]).await?;
-            tx.commit().await
-        })
+        // Insert after all deletions, because those may bring the number of links below the
+        // limit.
+        for (key, link) in inserts {
+            let HostedLink {
+                topic,
+                blob,
+                written_at,
+                until,
+            } = link;
+            let params: Params = &[carry_space, key, written_at, until, topic, blob, &MAX_LINKS];
+            tx.execute(INSERT_LINK, params).await?;
+        }
+
+        tx.execute(TRIM_LINKS, &[carry_space, &MAX_LINKS]).await?;
+        tx.commit().await
     }
 
     /// Returns the record key and the read key, as text, of each pass in a carry space that has a
     /// read key.
-    pub fn reader_keys<'a>(
-        &'a self,
-        carry_space: &'a ContentId,
-    ) -> StoreFuture<'a, Vec<(String, String)>> {
-        let op = Operation::new("reader_keys", "subscriptions");
+    #[operation("subscriptions")]
+    pub async fn reader_keys(&self, carry_space: &ContentId) -> StoreResult<Vec<(String, String)>> {
         let sql =
             "SELECT key, reader_key FROM passes WHERE carry_space = $1 AND reader_key IS NOT NULL";
-        self.run(op, async move { self.read_all(sql, &[carry_space]).await })
+        self.read_all(sql, &[carry_space]).await
     }
 
     /// Returns the list that [`Store::set_readers`] last recorded for each of `spaces`, in order
     /// and with one statement.
-    pub fn recorded_readers<'a>(
-        &'a self,
-        spaces: &'a [ContentId],
-    ) -> StoreFuture<'a, Vec<BTreeSet<(Did, bool)>>> {
-        let op = Operation::new("recorded_readers", "subscriptions");
-        self.run(op, async move {
-            let sql = "SELECT did, is_removed, space FROM readers WHERE space = ANY ($1)";
-            let mut lists: HashMap<ContentId, BTreeSet<(Did, bool)>> = HashMap::new();
-            for row in self.read_all::<Row>(sql, &[&spaces]).await? {
-                let reader = decode_reader(&row)?;
-                lists.entry(row.get(2)?).or_default().insert(reader);
-            }
-            let lists = in_request_order(spaces, lists).into_iter();
-            Ok(lists.map(Option::unwrap_or_default).collect())
-        })
+    #[operation("subscriptions")]
+    pub async fn recorded_readers(
+        &self,
+        spaces: &[ContentId],
+    ) -> StoreResult<Vec<BTreeSet<(Did, bool)>>> {
+        let sql = "SELECT did, is_removed, space FROM readers WHERE space = ANY ($1)";
+        let mut lists: HashMap<ContentId, BTreeSet<(Did, bool)>> = HashMap::new();
+        for row in self.read_all::<Row>(sql, &[&spaces]).await? {
+            let reader = decode_reader(&row)?;
+            lists.entry(row.get(2)?).or_default().insert(reader);
+        }
+        let lists = in_request_order(spaces, lists).into_iter();
+        Ok(lists.map(Option::unwrap_or_default).collect())
     }
 
     /// Replaces the recorded list of who may read a space, and requests reviews of the accounts
@@ -618,71 +602,65 @@ impl Store {
     /// for a member. A pass hosts nothing if its account was removed, or if its read key was
     /// replaced and its account is not a member. Writes nothing if the list is unchanged.
     /// Adds nothing for a space without a row, because no deletion would remove those entries.
-    pub fn set_readers<'a>(
-        &'a self,
-        space: &'a ContentId,
-        readers: &'a BTreeSet<(Did, bool)>,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("set_readers", "subscriptions");
-        self.run(op, async move {
-            let sql = "SELECT did, is_removed FROM readers WHERE space = $1";
-            let rows = self.read_all::<Row>(sql, &[space]).await?;
-            let stored = rows.iter().map(decode_reader);
-            let stored: BTreeSet<_> = stored.collect::<StoreResult<_>>()?;
-            if stored == *readers {
-                return Ok(());
-            }
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            for (did, _) in stored.difference(readers) {
-                let sql = "DELETE FROM readers WHERE space = $1 AND did = $2";
-                tx.execute(sql, &[space, did]).await?;
-            }
-            for (did, is_removed) in readers.difference(&stored) {
-                let sql = "INSERT INTO readers (space, did, is_removed) SELECT $1, $2, $3
-                    WHERE EXISTS (SELECT 1 FROM spaces WHERE id = $1)
-                    ON CONFLICT (space, did) DO NOTHING";
-                tx.execute(sql, &[space, did, is_removed]).await?;
-            }
-            tx.execute_and_commit(reviews::REQUEST_FOR_SPACE, &[space])
-                .await
-                .map(drop)
-        })
+    #[operation("subscriptions")]
+    pub async fn set_readers(
+        &self,
+        space: &ContentId,
+        readers: &BTreeSet<(Did, bool)>,
+    ) -> StoreResult<()> {
+        let sql = "SELECT did, is_removed FROM readers WHERE space = $1";
+        let rows = self.read_all::<Row>(sql, &[space]).await?;
+        let stored = rows.iter().map(decode_reader);
+        let stored: BTreeSet<_> = stored.collect::<StoreResult<_>>()?;
+        if stored == *readers {
+            return Ok(());
+        }
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        for (did, _) in stored.difference(readers) {
+            let sql = "DELETE FROM readers WHERE space = $1 AND did = $2";
+            tx.execute(sql, &[space, did]).await?;
+        }
+        for (did, is_removed) in readers.difference(&stored) {
+            let sql = "INSERT INTO readers (space, did, is_removed) SELECT $1, $2, $3
+                WHERE EXISTS (SELECT 1 FROM spaces WHERE id = $1)
+                ON CONFLICT (space, did) DO NOTHING";
+            tx.execute(sql, &[space, did, is_removed]).await?;
+        }
+        tx.execute_and_commit(reviews::REQUEST_FOR_SPACE, &[space])
+            .await
+            .map(drop)
     }
 
     /// Returns the space that the pass with the record key `key` names. Use this method when the
     /// pass record itself cannot be read. The store knows a space's pass key only if `carry_space`
     /// has a row for the pass, if the space was restored, or if the space has lost a pass before.
     /// Otherwise the result is `None`.
-    pub fn space_by_pass_key<'a>(
-        &'a self,
-        carry_space: &'a ContentId,
-        key: &'a str,
-    ) -> StoreFuture<'a, Option<NewSpace>> {
-        let op = Operation::new("space_by_pass_key", "subscriptions");
-        self.run(op, async move {
-            self.read_optional(SPACE_BY_KEY, &[carry_space, &key]).await
-        })
+    #[operation("subscriptions")]
+    pub async fn space_by_pass_key(
+        &self,
+        carry_space: &ContentId,
+        key: &str,
+    ) -> StoreResult<Option<NewSpace>> {
+        self.read_optional(SPACE_BY_KEY, &[carry_space, &key]).await
     }
 
     /// Returns the timestamp (Unix seconds) and the id of each stored version of the passes with
     /// the record keys `keys`, whether or not the version is current. Returns at most `limit`
     /// versions, in ascending order, starting after the version `after`.
-    pub fn pass_versions<'a>(
-        &'a self,
-        carry_space: &'a ContentId,
-        keys: &'a [String],
+    #[operation("subscriptions")]
+    pub async fn pass_versions(
+        &self,
+        carry_space: &ContentId,
+        keys: &[String],
         after: Option<(u64, ContentId)>,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<(u64, ContentId)>> {
-        let op = Operation::new("pass_versions", "subscriptions");
-        self.run(op, async move {
-            let keys: Vec<&[u8]> = keys.iter().map(String::as_bytes).collect();
-            let after_time = after.map_or(0, |(timestamp, _)| timestamp);
-            // Every id sorts after the empty string.
-            let after_id = after.map_or(Vec::new(), |(_, id)| id.digest().to_vec());
-            let params: Params = &[carry_space, &PASSES, &keys, &after_time, &after_id, &limit];
-            self.read_all(VERSIONS_BY_KEYS, params).await
-        })
+    ) -> StoreResult<Vec<(u64, ContentId)>> {
+        let keys: Vec<&[u8]> = keys.iter().map(String::as_bytes).collect();
+        let after_time = after.map_or(0, |(timestamp, _)| timestamp);
+        // Every id sorts after the empty string.
+        let after_id = after.map_or(Vec::new(), |(_, id)| id.digest().to_vec());
+        let params: Params = &[carry_space, &PASSES, &keys, &after_time, &after_id, &limit];
+        self.read_all(VERSIONS_BY_KEYS, params).await
     }
 }
 

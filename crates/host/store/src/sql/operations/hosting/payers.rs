@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use minca_hosting::allowances::{LimitHits, RecentUsage};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
+use store_macros::operation;
 
 use super::subscription_row::{select_subscriptions, subscription_columns};
 use crate::error::{StoreFuture, StoreResult, corrupt};
@@ -159,161 +160,143 @@ const TOP_KEPT: &str = "SELECT id, kept_bytes FROM (
 impl Store {
     /// Returns at most 16 of the subscriptions in service that host `space`. Returns none if the
     /// operator references the space.
-    pub fn payers<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<SubscriptionMatch>> {
-        let op = Operation::new("payers", "subscriptions").with_kind(Read);
-        self.run(op, async move { self.read_intact(PAYERS, &[space]).await })
+    #[operation("subscriptions", Read)]
+    pub async fn payers(&self, space: &ContentId) -> StoreResult<Vec<SubscriptionMatch>> {
+        self.read_intact(PAYERS, &[space]).await
     }
 
     /// Like [`Store::payers`] and [`Store::recent_usage`] for each of `spaces`, in order and with
     /// one statement. A space is reported as too large if more than 16 subscriptions refer to it,
     /// or if their rows total more than 64 KiB.
-    pub fn small_payer_lists<'a>(
-        &'a self,
-        spaces: &'a [ContentId],
-    ) -> StoreFuture<'a, Vec<Bounded<Vec<SpacePayer>>>> {
-        let op = Operation::new("small_payer_lists", "subscriptions").with_kind(Read);
-        self.run(op, async move {
-            let mut lists: HashMap<ContentId, Bounded<Vec<SpacePayer>>> = HashMap::new();
-            for row in self.read_all::<Row>(SMALL_PAYER_LISTS, &[&spaces]).await? {
-                let space: ContentId = row.get("paid_space")?;
-                if !row.get::<bool>("is_small")? {
-                    lists.insert(space, Bounded::TooLarge);
-                    continue;
-                }
-                if row.is_null("id")? {
-                    continue;
-                }
-
-                let now = match self.clock {
-                    Some(clock) => clock(),
-                    None => row.get("now")?,
-                };
-                // Leave out a damaged usage row. It matters only if the payer has limits, and the
-                // caller then gets the error from `recent_usage`.
-                let usage = if row.is_null("hour")? {
-                    Some(RecentUsage::default())
-                } else {
-                    decode_usage(&row, now).ok()
-                };
-
-                let list = lists.entry(space).or_insert(Bounded::Within(Vec::new()));
-                match (SubscriptionMatch::from_row(row), list) {
-                    (Ok(found), Bounded::Within(payers)) => {
-                        payers.push(SpacePayer { found, usage })
-                    }
-                    (Ok(_), Bounded::TooLarge) => {}
-                    (Err(error), _) => tracing::error!(%error, "skipping a damaged row"),
-                }
+    #[operation("subscriptions", Read)]
+    pub async fn small_payer_lists(
+        &self,
+        spaces: &[ContentId],
+    ) -> StoreResult<Vec<Bounded<Vec<SpacePayer>>>> {
+        let mut lists: HashMap<ContentId, Bounded<Vec<SpacePayer>>> = HashMap::new();
+        for row in self.read_all::<Row>(SMALL_PAYER_LISTS, &[&spaces]).await? {
+            let space: ContentId = row.get("paid_space")?;
+            if !row.get::<bool>("is_small")? {
+                lists.insert(space, Bounded::TooLarge);
+                continue;
+            }
+            if row.is_null("id")? {
+                continue;
             }
 
-            let lists = in_request_order(spaces, lists).into_iter();
-            Ok(lists
-                .map(|list| list.unwrap_or(Bounded::Within(Vec::new())))
-                .collect())
-        })
+            let now = match self.clock {
+                Some(clock) => clock(),
+                None => row.get("now")?,
+            };
+            // Leave out a damaged usage row. It matters only if the payer has limits, and the
+            // caller then gets the error from `recent_usage`.
+            let usage = if row.is_null("hour")? {
+                Some(RecentUsage::default())
+            } else {
+                decode_usage(&row, now).ok()
+            };
+
+            let list = lists.entry(space).or_insert(Bounded::Within(Vec::new()));
+            match (SubscriptionMatch::from_row(row), list) {
+                (Ok(found), Bounded::Within(payers)) => payers.push(SpacePayer { found, usage }),
+                (Ok(_), Bounded::TooLarge) => {}
+                (Err(error), _) => tracing::error!(%error, "skipping a damaged row"),
+            }
+        }
+
+        let lists = in_request_order(spaces, lists).into_iter();
+        Ok(lists
+            .map(|list| list.unwrap_or(Bounded::Within(Vec::new())))
+            .collect())
     }
 
     /// Returns the bytes of a space's versions and files, whether or not it is hosted.
-    pub fn stored_size<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
-        let op = Operation::new("stored_size", "subscriptions").with_kind(Read);
-        self.run(op, async move {
-            let sql = "SELECT bytes + file_bytes FROM spaces WHERE id = $1";
-            Ok(self.read_optional(sql, &[space]).await?.unwrap_or(0))
-        })
+    #[operation("subscriptions", Read)]
+    pub async fn stored_size(&self, space: &ContentId) -> StoreResult<u64> {
+        let sql = "SELECT bytes + file_bytes FROM spaces WHERE id = $1";
+        Ok(self.read_optional(sql, &[space]).await?.unwrap_or(0))
     }
 
     /// Returns a payer's usage as recorded by all workers. Recorded usage decays over 30 days, and
     /// the result is its present value.
-    pub fn recent_usage<'a>(&'a self, payer: &'a SubscriptionId) -> StoreFuture<'a, RecentUsage> {
-        let op = Operation::new("recent_usage", "subscriptions").with_kind(Read);
-        self.run(op, async move {
-            let now = self.now().await?;
-            let row = self.read_optional(READ_USAGE, &[payer]).await?;
-            row.map_or(Ok(RecentUsage::default()), |row| decode_usage(&row, now))
-        })
+    #[operation("subscriptions", Read)]
+    pub async fn recent_usage(&self, payer: &SubscriptionId) -> StoreResult<RecentUsage> {
+        let now = self.now().await?;
+        let row = self.read_optional(READ_USAGE, &[payer]).await?;
+        row.map_or(Ok(RecentUsage::default()), |row| decode_usage(&row, now))
     }
 
     /// Returns at most `limit` payers that a limit has slowed or refused at or after the time
     /// `since` (seconds since 1970). The payers are ordered by id, starting after `after`.
-    pub fn limited_payers(
+    #[operation("subscriptions", Read)]
+    pub async fn limited_payers(
         &self,
         since: u64,
         after: Option<SubscriptionId>,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<(SubscriptionId, LimitHits)>> {
-        let op = Operation::new("limited_payers", "subscriptions").with_kind(Read);
-        self.run(op, async move {
-            let after = after.map(|id| id.to_string()).unwrap_or_default();
-            let rows: Vec<Row> = self
-                .read_all(LIMITED_PAYERS, &[&after, &since, &limit])
-                .await?;
-            let decode = |row: &Row| Ok((row.get("id")?, decode_hits(row)?));
-            rows.iter().map(decode).collect()
-        })
+    ) -> StoreResult<Vec<(SubscriptionId, LimitHits)>> {
+        let after = after.map(|id| id.to_string()).unwrap_or_default();
+        let rows: Vec<Row> = self
+            .read_all(LIMITED_PAYERS, &[&after, &since, &limit])
+            .await?;
+        let decode = |row: &Row| Ok((row.get("id")?, decode_hits(row)?));
+        rows.iter().map(decode).collect()
     }
 
     /// Adds to the payers' usage in one transaction, and returns each payer's new total. `added`
     /// must be sorted by payer, so that concurrent transactions lock the payers' rows in the same
     /// order.
-    pub fn add_usage<'a>(
-        &'a self,
-        added: &'a [(SubscriptionId, RecentUsage)],
-    ) -> StoreFuture<'a, Vec<RecentUsage>> {
-        let op = Operation::new("add_usage", "subscriptions");
-        self.run(op, async move {
-            let now = self.now().await?;
-            let mut totals = Vec::new();
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            for (payer, added) in added {
-                let mut total = decode_usage(&tx.fetch_one(LOCK_USAGE, &[payer]).await?, now)?;
-                total.add(added);
-                let [egress, writes] = &total.traffic;
-                let params: Params = &[
-                    payer,
-                    &total.hour,
-                    &egress[0],
-                    &egress[1],
-                    &egress[2],
-                    &egress[3],
-                    &writes[0],
-                    &writes[1],
-                    &writes[2],
-                    &writes[3],
-                    &total.cpu,
-                    &total.paid_basis,
-                    &(now * 1_000).saturating_add(total.backlog_ms),
-                    &total.hits.slowed_at,
-                    &total.hits.refused_at,
-                ];
-                tx.execute(WRITE_USAGE, params).await?;
-                totals.push(total);
-            }
-            tx.commit().await?;
-            Ok(totals)
-        })
+    #[operation("subscriptions")]
+    pub async fn add_usage(
+        &self,
+        added: &[(SubscriptionId, RecentUsage)],
+    ) -> StoreResult<Vec<RecentUsage>> {
+        let now = self.now().await?;
+        let mut totals = Vec::new();
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        for (payer, added) in added {
+            let mut total = decode_usage(&tx.fetch_one(LOCK_USAGE, &[payer]).await?, now)?;
+            total.add(added);
+            let [egress, writes] = &total.traffic;
+            let params: Params = &[
+                payer,
+                &total.hour,
+                &egress[0],
+                &egress[1],
+                &egress[2],
+                &egress[3],
+                &writes[0],
+                &writes[1],
+                &writes[2],
+                &writes[3],
+                &total.cpu,
+                &total.paid_basis,
+                &(now * 1_000).saturating_add(total.backlog_ms),
+                &total.hits.slowed_at,
+                &total.hits.refused_at,
+            ];
+            tx.execute(WRITE_USAGE, params).await?;
+            totals.push(total);
+        }
+        tx.commit().await?;
+        Ok(totals)
     }
 
     /// Replaces a worker's report of the memory and sockets that its heaviest payers use. Also
     /// deletes the reports of workers that are no longer registered.
-    pub fn report_payer_loads<'a>(
-        &'a self,
-        worker: Holder,
-        loads: &'a [PayerLoad],
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("report_payer_loads", "cluster");
-        self.run(op, async move {
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            let sql = "DELETE FROM worker_usage
-                WHERE worker = $1 OR worker NOT IN (SELECT id FROM workers)";
-            tx.execute(sql, &[&worker]).await?;
-            for load in loads {
-                let sql = "INSERT INTO worker_usage (worker, id, memory, sockets)
-                    VALUES ($1, $2, $3, $4)";
-                let params: Params = &[&worker, &load.payer, &load.memory, &load.sockets];
-                tx.execute(sql, params).await?;
-            }
-            tx.commit().await
-        })
+    #[operation("cluster")]
+    pub async fn report_payer_loads(&self, worker: Holder, loads: &[PayerLoad]) -> StoreResult<()> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        let sql = "DELETE FROM worker_usage
+            WHERE worker = $1 OR worker NOT IN (SELECT id FROM workers)";
+        tx.execute(sql, &[&worker]).await?;
+        for load in loads {
+            let sql = "INSERT INTO worker_usage (worker, id, memory, sockets)
+                VALUES ($1, $2, $3, $4)";
+            let params: Params = &[&worker, &load.payer, &load.memory, &load.sockets];
+            tx.execute(sql, params).await?;
+        }
+        tx.commit().await
     }
 
     /// Returns at most `limit` payers that use the most of a resource across the cluster, with the

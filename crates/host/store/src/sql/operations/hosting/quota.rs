@@ -8,10 +8,10 @@ use minca_hosting::review::PassChange;
 use minca_hosting::status::QuotaNotice;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use store_macros::operation;
 
 use super::{hosting_state, passes, reviews};
-use crate::error::{StoreFuture, corrupt};
-use crate::middleware::Operation;
+use crate::error::{StoreResult, corrupt};
 use crate::model::Usage;
 use crate::sql::Store;
 use crate::sql::param::{Params, column};
@@ -93,164 +93,154 @@ const RENEW_NOTICE: &str = "INSERT INTO quota_notices (account, since, until, cl
 /// The storage usage and quota state of carry spaces (08 §17.1).
 impl Store {
     /// Returns the usage of a carry space, from the counters that commits maintain.
-    pub fn usage<'a>(&'a self, carry_space: &'a ContentId) -> StoreFuture<'a, Usage> {
-        let op = Operation::new("usage", "subscriptions");
-        self.run(op, async move {
-            let Some(own) = self
-                .read_optional::<Row>(CARRY_SPACE, &[carry_space])
-                .await?
-            else {
-                return Ok(Usage::default());
-            };
+    #[operation("subscriptions")]
+    pub async fn usage(&self, carry_space: &ContentId) -> StoreResult<Usage> {
+        let Some(own) = self
+            .read_optional::<Row>(CARRY_SPACE, &[carry_space])
+            .await?
+        else {
+            return Ok(Usage::default());
+        };
 
-            let mut by_position: BTreeMap<i64, RequestedSpace> = BTreeMap::new();
-            let mut withdrawn = Vec::new();
-            for row in self.read_all::<Row>(PASS_USAGE, &[carry_space]).await? {
-                let cause = row.get::<Option<&str>>("end_cause")?.map(|name| {
-                    Cause::parse(name).ok_or_else(|| corrupt("a pass ended for an unknown cause"))
-                });
-                let retained = Option::zip(cause.transpose()?, row.get("ended_at")?);
-                if let (Some((_, at)), true) = (retained, row.get("is_withdrawn")?) {
-                    withdrawn.push((row.get("space")?, at));
-                    continue;
-                }
-
-                let state = match (row.get("is_waiting")?, row.get("is_withheld")?) {
-                    (_, true) => PassState::Withheld {
-                        retained: retained.map(|(cause, at)| Ending { cause, at }),
-                    },
-                    (true, false) => PassState::Waiting,
-                    (false, false) => PassState::Hosted,
-                };
-                let requested = RequestedSpace {
-                    space: row.get("space")?,
-                    bytes: row.get("bytes")?,
-                    state,
-                    is_stopped: row.get("is_stopped")?,
-                    is_removed: row.get("is_removed")?,
-                    is_suspended: row.get("is_suspended")?,
-                    self_funded_until: row.get("self_funded_until")?,
-                    offline_since: row.get("offline_since")?,
-                };
-                by_position.insert(row.get("pass")?, requested);
+        let mut by_position: BTreeMap<i64, RequestedSpace> = BTreeMap::new();
+        let mut withdrawn = Vec::new();
+        for row in self.read_all::<Row>(PASS_USAGE, &[carry_space]).await? {
+            let cause = row.get::<Option<&str>>("end_cause")?.map(|name| {
+                Cause::parse(name).ok_or_else(|| corrupt("a pass ended for an unknown cause"))
+            });
+            let retained = Option::zip(cause.transpose()?, row.get("ended_at")?);
+            if let (Some((_, at)), true) = (retained, row.get("is_withdrawn")?) {
+                withdrawn.push((row.get("space")?, at));
+                continue;
             }
 
-            let dates = Option::zip(own.get("since")?, own.get("until")?);
-            Ok(Usage {
-                carry_space_bytes: own.get("bytes")?,
-                passed: by_position.into_values().collect(),
-                withdrawn,
-                notice: dates.map(|(since, until)| QuotaNotice { since, until }),
-            })
+            let state = match (row.get("is_waiting")?, row.get("is_withheld")?) {
+                (_, true) => PassState::Withheld {
+                    retained: retained.map(|(cause, at)| Ending { cause, at }),
+                },
+                (true, false) => PassState::Waiting,
+                (false, false) => PassState::Hosted,
+            };
+            let requested = RequestedSpace {
+                space: row.get("space")?,
+                bytes: row.get("bytes")?,
+                state,
+                is_stopped: row.get("is_stopped")?,
+                is_removed: row.get("is_removed")?,
+                is_suspended: row.get("is_suspended")?,
+                self_funded_until: row.get("self_funded_until")?,
+                offline_since: row.get("offline_since")?,
+            };
+            by_position.insert(row.get("pass")?, requested);
+        }
+
+        let dates = Option::zip(own.get("since")?, own.get("until")?);
+        Ok(Usage {
+            carry_space_bytes: own.get("bytes")?,
+            passed: by_position.into_values().collect(),
+            withdrawn,
+            notice: dates.map(|(since, until)| QuotaNotice { since, until }),
         })
     }
 
     /// Lets the passes of a carry space that are waiting for quota host their spaces. The passes
     /// for the spaces in `waiting` continue to wait, and withheld passes stay withheld.
-    pub fn admit_passes<'a>(
-        &'a self,
-        carry_space: &'a ContentId,
-        waiting: &'a [ContentId],
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("admit_passes", "subscriptions");
-        self.run(op, async move {
-            let mut tx = self.begin_hosting().await?;
-            tx.lock_carry_spaces(&[*carry_space]).await?;
-            let params: Params = &[carry_space, &waiting];
-            let affected: Vec<ContentId> = tx.fetch_all(AFFECTED_SPACES, params).await?;
-            if !affected.is_empty() {
-                let locked = tx.lock_spaces(&affected).await?;
-                tx.execute(ADMIT_PASSES, params).await?;
-                hosting_state::recompute(&mut tx, &affected, &locked).await?;
-            }
-            tx.commit().await
-        })
+    #[operation("subscriptions")]
+    pub async fn admit_passes(
+        &self,
+        carry_space: &ContentId,
+        waiting: &[ContentId],
+    ) -> StoreResult<()> {
+        let mut tx = self.begin_hosting().await?;
+        tx.lock_carry_spaces(&[*carry_space]).await?;
+        let params: Params = &[carry_space, &waiting];
+        let affected: Vec<ContentId> = tx.fetch_all(AFFECTED_SPACES, params).await?;
+        if !affected.is_empty() {
+            let locked = tx.lock_spaces(&affected).await?;
+            tx.execute(ADMIT_PASSES, params).await?;
+            hosting_state::recompute(&mut tx, &affected, &locked).await?;
+        }
+        tx.commit().await
     }
 
     /// Applies `changes` to the carry space's passes, each identified by its space, and requests
     /// another review. A change withholds a pass, lets a withheld pass host its space again, or
     /// releases a pass so that it stops retaining its space. A space that loses its last reference
     /// may be deleted from `delete_at` (seconds since 1970).
-    pub fn change_passes<'a>(
-        &'a self,
-        carry_space: &'a ContentId,
-        changes: &'a [(ContentId, PassChange)],
+    #[operation("subscriptions")]
+    pub async fn change_passes(
+        &self,
+        carry_space: &ContentId,
+        changes: &[(ContentId, PassChange)],
         delete_at: u64,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("change_passes", "subscriptions");
-        self.run(op, async move {
-            let mut tx = self.begin_hosting().await?;
-            tx.lock_carry_spaces(&[*carry_space]).await?;
-            let affected = column(changes, |(space, _)| *space);
-            let locked = tx.lock_spaces(&affected).await?;
+    ) -> StoreResult<()> {
+        let mut tx = self.begin_hosting().await?;
+        tx.lock_carry_spaces(&[*carry_space]).await?;
+        let affected = column(changes, |(space, _)| *space);
+        let locked = tx.lock_spaces(&affected).await?;
 
-            for (space, change) in changes {
-                match *change {
-                    PassChange::Withhold { bytes, ending } => {
-                        let cause = ending.cause.as_str();
-                        let params: Params = &[carry_space, space, &bytes, &ending.at, &cause];
-                        tx.execute(WITHHOLD, params).await?;
-                    }
-                    PassChange::Resume => {
-                        tx.execute(RESUME, &[carry_space, space]).await?;
-                    }
-                    PassChange::Release => {
-                        for sql in RELEASE {
-                            let key: Option<String> =
-                                tx.fetch_optional(sql, &[carry_space, space]).await?;
-                            if let Some(key) = key {
-                                tx.execute(passes::RETAIN_SPACE, &[space, &delete_at, &key])
-                                    .await?;
-                            }
+        for (space, change) in changes {
+            match *change {
+                PassChange::Withhold { bytes, ending } => {
+                    let cause = ending.cause.as_str();
+                    let params: Params = &[carry_space, space, &bytes, &ending.at, &cause];
+                    tx.execute(WITHHOLD, params).await?;
+                }
+                PassChange::Resume => {
+                    tx.execute(RESUME, &[carry_space, space]).await?;
+                }
+                PassChange::Release => {
+                    for sql in RELEASE {
+                        let key: Option<String> =
+                            tx.fetch_optional(sql, &[carry_space, space]).await?;
+                        if let Some(key) = key {
+                            tx.execute(passes::RETAIN_SPACE, &[space, &delete_at, &key])
+                                .await?;
                         }
                     }
                 }
             }
+        }
 
-            hosting_state::recompute(&mut tx, &affected, &locked).await?;
-            // Request another review, because a space that is hosted again counts toward the quota
-            // with its actual size, and no longer with the size recorded when it was withheld.
-            reviews::request(&mut tx, None, Some(carry_space)).await?;
-            tx.commit().await
-        })
+        hosting_state::recompute(&mut tx, &affected, &locked).await?;
+        // Request another review, because a space that is hosted again counts toward the quota
+        // with its actual size, and no longer with the size recorded when it was withheld.
+        reviews::request(&mut tx, None, Some(carry_space)).await?;
+        tx.commit().await
     }
 
     /// Stores an account's quota notice unless the account already has one. The stored notice is
     /// kept until at least `clears_at` (seconds since 1970).
-    pub fn renew_quota_notice<'a>(
-        &'a self,
-        account: &'a Did,
+    #[operation("subscriptions")]
+    pub async fn renew_quota_notice(
+        &self,
+        account: &Did,
         notice: QuotaNotice,
         clears_at: u64,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("renew_quota_notice", "subscriptions");
-        self.run(op, async move {
-            let params: Params = &[account, &notice.since, &notice.until, &clears_at];
-            let tx = self.begin_hosting().await?;
-            tx.execute_and_commit(RENEW_NOTICE, params).await.map(drop)
-        })
+    ) -> StoreResult<()> {
+        let params: Params = &[account, &notice.since, &notice.until, &clears_at];
+        let tx = self.begin_hosting().await?;
+        tx.execute_and_commit(RENEW_NOTICE, params).await.map(drop)
     }
 
     /// Records whether a carry space is at its quota at `now`. Returns the time since which the
     /// carry space has been at its quota, or `None` if it is not. Times are in seconds since 1970.
-    pub fn track_quota_reached<'a>(
-        &'a self,
-        carry_space: &'a ContentId,
+    #[operation("subscriptions")]
+    pub async fn track_quota_reached(
+        &self,
+        carry_space: &ContentId,
         is_full: bool,
         now: u64,
-    ) -> StoreFuture<'a, Option<u64>> {
-        let op = Operation::new("track_quota_reached", "subscriptions");
-        self.run(op, async move {
-            let sql = "SELECT quota_reached_at FROM carry_spaces WHERE carry_space = $1";
-            let mut row: Option<Option<u64>> = self.read_optional(sql, &[carry_space]).await?;
-            if row.is_some_and(|since| since.is_some() != is_full) {
-                let params: Params = &[carry_space, &is_full, &now];
-                row = self
-                    .write_returning(SET_QUOTA_REACHED_AT, params)
-                    .await?
-                    .pop();
-            }
-            Ok(row.flatten())
-        })
+    ) -> StoreResult<Option<u64>> {
+        let sql = "SELECT quota_reached_at FROM carry_spaces WHERE carry_space = $1";
+        let mut row: Option<Option<u64>> = self.read_optional(sql, &[carry_space]).await?;
+        if row.is_some_and(|since| since.is_some() != is_full) {
+            let params: Params = &[carry_space, &is_full, &now];
+            row = self
+                .write_returning(SET_QUOTA_REACHED_AT, params)
+                .await?
+                .pop();
+        }
+        Ok(row.flatten())
     }
 }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
+use store_macros::operation;
 
 use super::subscription_row::select_subscriptions;
 use crate::error::{StoreFuture, StoreResult};
@@ -84,166 +85,144 @@ pub(crate) const REMOVE: &str = "DELETE FROM recipients
 /// instead, and a sender first reserves (claims) the recipient for a limited time.
 impl Store {
     /// Atomically adds a recipient, unless its address is already listed or a limit is reached.
-    pub fn add_recipient<'a>(
-        &'a self,
-        row: &'a RecipientRow,
+    #[operation("subscriptions")]
+    pub async fn add_recipient(
+        &self,
+        row: &RecipientRow,
         limits: RecipientLimits,
-    ) -> StoreFuture<'a, Enrollment> {
-        let op = operation("add_recipient");
-        self.run(op, async move {
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            tx.execute(LOCK_LIST, &[&row.subscription]).await?;
-            let list: Vec<_> = tx.fetch_all(BY_SUBSCRIPTION, &[&row.subscription]).await?;
-            if let Some(outcome) = find_conflict(row, &list, limits) {
-                tx.roll_back().await?;
-                return Ok(outcome);
-            }
-            Ok(
-                if upsert_and_commit(tx, row, BackupState::NeedsBackup).await? {
-                    Enrollment::Listed(row.id)
-                } else {
-                    Enrollment::Removed
-                },
-            )
-        })
+    ) -> StoreResult<Enrollment> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        tx.execute(LOCK_LIST, &[&row.subscription]).await?;
+        let list: Vec<_> = tx.fetch_all(BY_SUBSCRIPTION, &[&row.subscription]).await?;
+        if let Some(outcome) = find_conflict(row, &list, limits) {
+            tx.roll_back().await?;
+            return Ok(outcome);
+        }
+        Ok(
+            if upsert_and_commit(tx, row, BackupState::NeedsBackup).await? {
+                Enrollment::Listed(row.id)
+            } else {
+                Enrollment::Removed
+            },
+        )
     }
 
     /// Stores a reminder recipient from a backup, unless the recipient was removed or its row has a
     /// later revision. `backup` says whether the bucket already has the recipient in Holdfast's own
     /// format. If not, a backup is queued.
-    pub fn restore_recipient<'a>(
-        &'a self,
-        row: &'a RecipientRow,
+    #[operation("subscriptions")]
+    pub async fn restore_recipient(
+        &self,
+        row: &RecipientRow,
         backup: BackupState,
-    ) -> StoreFuture<'a, ()> {
-        let op = operation("restore_recipient");
-        self.run(op, async move {
-            let tx = self.begin(TransactionKind::Plain).await?;
-            upsert_and_commit(tx, row, backup).await.map(drop)
-        })
+    ) -> StoreResult<()> {
+        let tx = self.begin(TransactionKind::Plain).await?;
+        upsert_and_commit(tx, row, backup).await.map(drop)
     }
 
     /// Returns the recipient with this id, or `None` if there is none.
-    pub fn recipient<'a>(&'a self, id: &'a ContentId) -> StoreFuture<'a, Option<RecipientRow>> {
-        let op = operation("recipient");
-        self.run(op, async move {
-            let sql = select_recipients!(where "id = $1");
-            self.read_optional(sql, &[id]).await
-        })
+    #[operation("subscriptions")]
+    pub async fn recipient(&self, id: &ContentId) -> StoreResult<Option<RecipientRow>> {
+        let sql = select_recipients!(where "id = $1");
+        self.read_optional(sql, &[id]).await
     }
 
     /// Returns a recipient that has the unsubscribe key `key`. All such have the same address.
-    pub fn recipient_to_unsubscribe<'a>(
-        &'a self,
-        key: &'a ContentId,
-    ) -> StoreFuture<'a, Option<RecipientRow>> {
-        let op = operation("recipient_to_unsubscribe");
-        self.run(op, async move {
-            let sql = select_recipients!(where "unsubscribe_key = $1 LIMIT 1");
-            self.read_optional(sql, &[key]).await
-        })
+    #[operation("subscriptions")]
+    pub async fn recipient_to_unsubscribe(
+        &self,
+        key: &ContentId,
+    ) -> StoreResult<Option<RecipientRow>> {
+        let sql = select_recipients!(where "unsubscribe_key = $1 LIMIT 1");
+        self.read_optional(sql, &[key]).await
     }
 
     /// Returns the recipients of one subscription.
-    pub fn recipients_of<'a>(
-        &'a self,
-        id: &'a SubscriptionId,
-    ) -> StoreFuture<'a, Vec<RecipientRow>> {
-        let op = operation("recipients_of");
-        self.run(
-            op,
-            async move { self.read_all(BY_SUBSCRIPTION, &[id]).await },
-        )
+    #[operation("subscriptions")]
+    pub async fn recipients_of(&self, id: &SubscriptionId) -> StoreResult<Vec<RecipientRow>> {
+        self.read_all(BY_SUBSCRIPTION, &[id]).await
     }
 
     /// Returns at most `limit` recipients after `after`, ordered by id.
-    pub fn recipients<'a>(
-        &'a self,
-        after: Option<&'a ContentId>,
+    #[operation("subscriptions")]
+    pub async fn recipients(
+        &self,
+        after: Option<&ContentId>,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<ListedRecipient>> {
-        let op = operation("recipients");
-        self.run(op, async move {
-            let after = id_cursor(after);
-            let page: Vec<RecipientRow> = self.read_all(PAGE, &[&after, &limit]).await?;
-            let Some(last) = page.last() else {
-                return Ok(Vec::new());
-            };
-            let found: Vec<SubscriptionMatch> =
-                self.read_all(SUBSCRIPTIONS, &[&after, &last.id]).await?;
-            let by_id: HashMap<_, _> = found
-                .iter()
-                .map(|found| (found.subscription.id, found))
-                .collect();
-            let join = |row: RecipientRow| {
-                let found = by_id.get(&row.subscription);
-                ListedRecipient {
-                    subscription: found.map(|found| found.subscription.clone()),
-                    bytes: found.map_or(0, |found| found.bytes),
-                    row,
-                }
-            };
-            Ok(page.into_iter().map(join).collect())
-        })
+    ) -> StoreResult<Vec<ListedRecipient>> {
+        let after = id_cursor(after);
+        let page: Vec<RecipientRow> = self.read_all(PAGE, &[&after, &limit]).await?;
+        let Some(last) = page.last() else {
+            return Ok(Vec::new());
+        };
+        let found: Vec<SubscriptionMatch> =
+            self.read_all(SUBSCRIPTIONS, &[&after, &last.id]).await?;
+        let by_id: HashMap<_, _> = found
+            .iter()
+            .map(|found| (found.subscription.id, found))
+            .collect();
+        let join = |row: RecipientRow| {
+            let found = by_id.get(&row.subscription);
+            ListedRecipient {
+                subscription: found.map(|found| found.subscription.clone()),
+                bytes: found.map_or(0, |found| found.bytes),
+                row,
+            }
+        };
+        Ok(page.into_iter().map(join).collect())
     }
 
     /// Reserves the right to mail a recipient for `seconds`, by the database's clock. Returns
     /// `None` if the recipient is no longer at `revision`, or if an earlier reservation has not
     /// expired.
-    pub fn claim_recipient<'a>(
-        &'a self,
-        id: &'a ContentId,
+    #[operation("subscriptions")]
+    pub async fn claim_recipient(
+        &self,
+        id: &ContentId,
         revision: u64,
         seconds: u64,
-    ) -> StoreFuture<'a, Option<RecipientClaim>> {
-        let op = operation("claim_recipient");
-        self.run(op, async move {
-            let params: Params = &[id, &revision, &seconds];
-            let is_claimed = self.write(CLAIM, params).await? == 1;
-            Ok(is_claimed.then(|| RecipientClaim {
-                store: Store {
-                    fence: None,
-                    ..self.clone()
-                },
-                id: *id,
-                revision,
-            }))
-        })
+    ) -> StoreResult<Option<RecipientClaim>> {
+        let params: Params = &[id, &revision, &seconds];
+        let is_claimed = self.write(CLAIM, params).await? == 1;
+        Ok(is_claimed.then(|| RecipientClaim {
+            store: Store {
+                fence: None,
+                ..self.clone()
+            },
+            id: *id,
+            revision,
+        }))
     }
 
     /// Replaces a recipient's encrypted data with `sealed`, increments its revision, and ends any
     /// reservation made with `claim_recipient`. Does nothing if the recipient is no longer at
     /// `revision`.
-    pub fn update_recipient<'a>(
-        &'a self,
-        id: &'a ContentId,
+    #[operation("subscriptions")]
+    pub async fn update_recipient(
+        &self,
+        id: &ContentId,
         revision: u64,
-        sealed: &'a [u8],
-    ) -> StoreFuture<'a, ()> {
-        let op = operation("update_recipient");
-        self.run(op, async move {
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            if tx.execute(UPDATE, &[id, &revision, &Some(sealed)]).await? > 0 {
-                let key = RecordKey::recipient(id);
-                records::queue_backup(&mut tx, &key, revision + 1, Some(revision)).await?;
-            }
-            tx.commit().await
-        })
+        sealed: &[u8],
+    ) -> StoreResult<()> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        if tx.execute(UPDATE, &[id, &revision, &Some(sealed)]).await? > 0 {
+            let key = RecordKey::recipient(id);
+            records::queue_backup(&mut tx, &key, revision + 1, Some(revision)).await?;
+        }
+        tx.commit().await
     }
 
     /// Deletes the recipients whose id or unsubscribe key is `key`, and returns
     /// their ids.
-    pub fn remove_recipients<'a>(&'a self, key: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
-        let op = operation("remove_recipients");
-        self.run(op, async move {
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            let ids: Vec<ContentId> = tx.fetch_all(REMOVE, &[key]).await?;
-            for id in &ids {
-                records::queue_deletion(&mut tx, &RecordKey::recipient(id), FINAL_REVISION).await?;
-            }
-            tx.commit().await?;
-            Ok(ids)
-        })
+    #[operation("subscriptions")]
+    pub async fn remove_recipients(&self, key: &ContentId) -> StoreResult<Vec<ContentId>> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        let ids: Vec<ContentId> = tx.fetch_all(REMOVE, &[key]).await?;
+        for id in &ids {
+            records::queue_deletion(&mut tx, &RecordKey::recipient(id), FINAL_REVISION).await?;
+        }
+        tx.commit().await?;
+        Ok(ids)
     }
 }
 
@@ -267,11 +246,14 @@ impl RecipientClaim {
     /// Lets another process mail the recipient. Does nothing if the recipient has changed since the
     /// claim.
     pub fn release(&self) -> StoreFuture<'_, ()> {
-        self.store.run(operation("release_recipient"), async move {
-            let sql = "UPDATE recipients SET claimed_until = 0 WHERE id = $1 AND revision = $2";
-            let params: Params = &[&self.id, &self.revision];
-            self.store.write(sql, params).await.map(drop)
-        })
+        self.store.run(
+            Operation::new("release_recipient", "subscriptions"),
+            async move {
+                let sql = "UPDATE recipients SET claimed_until = 0 WHERE id = $1 AND revision = $2";
+                let params: Params = &[&self.id, &self.revision];
+                self.store.write(sql, params).await.map(drop)
+            },
+        )
     }
 }
 
@@ -303,10 +285,6 @@ async fn upsert_and_commit(
     }
     tx.commit().await?;
     Ok(true)
-}
-
-fn operation(name: &'static str) -> Operation {
-    Operation::new(name, "subscriptions")
 }
 
 /// Returns the reason not to add the recipient `new` to `list`, its subscription's existing

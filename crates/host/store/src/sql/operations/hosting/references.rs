@@ -17,10 +17,10 @@ use std::collections::HashMap;
 use minca_hosting::references::Reference;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
+use store_macros::operation;
 
 use super::hosting_state;
-use crate::error::{StoreFuture, StoreResult};
-use crate::middleware::Operation;
+use crate::error::StoreResult;
 use crate::model::{HostingState, Lease, Shard, SpaceReferences};
 use crate::permit::DeletionPermit;
 use crate::sql::Store;
@@ -96,38 +96,29 @@ pub(crate) const ORPHAN_UNCLAIMED: &str = "UPDATE spaces
 impl Store {
     /// Returns the state of each space, in order, or `None` for one that is not hosted. Costs one
     /// index lookup per space.
-    pub fn hosting_states<'a>(
-        &'a self,
-        spaces: &'a [ContentId],
-    ) -> StoreFuture<'a, Vec<Option<HostingState>>> {
-        let op = Operation::new("hosting_states", "subscriptions");
-        self.run(op, async move {
-            let mut states: HashMap<ContentId, HostingState> = HashMap::new();
-            for row in self.read_all::<Row>(HOSTING_STATES, &[&spaces]).await? {
-                states.insert(row.get("id")?, hosting_state::decode(&row)?);
-            }
-            Ok(column(spaces, |space| states.get(space).copied()))
-        })
+    #[operation("subscriptions")]
+    pub async fn hosting_states(
+        &self,
+        spaces: &[ContentId],
+    ) -> StoreResult<Vec<Option<HostingState>>> {
+        let mut states: HashMap<ContentId, HostingState> = HashMap::new();
+        for row in self.read_all::<Row>(HOSTING_STATES, &[&spaces]).await? {
+            states.insert(row.get("id")?, hosting_state::decode(&row)?);
+        }
+        Ok(column(spaces, |space| states.get(space).copied()))
     }
 
     /// Returns the references to a space, or `None` if the host knows nothing about it.
-    pub fn references<'a>(
-        &'a self,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, Option<SpaceReferences>> {
-        let op = Operation::new("references", "subscriptions");
-        self.run(op, async move {
-            decode_references(space, self.read_all(REFERENCES, &[space]).await?)
-        })
+    #[operation("subscriptions")]
+    pub async fn references(&self, space: &ContentId) -> StoreResult<Option<SpaceReferences>> {
+        decode_references(space, self.read_all(REFERENCES, &[space]).await?)
     }
 
     /// Whether any restored space is still hosted without a subscription that references it.
-    pub fn has_unclaimed_spaces(&self) -> StoreFuture<'_, bool> {
-        let op = Operation::new("has_unclaimed_spaces", "subscriptions");
-        self.run(op, async move {
-            let sql = "SELECT EXISTS (SELECT 1 FROM spaces WHERE is_unclaimed)";
-            self.read_one(sql, &[]).await
-        })
+    #[operation("subscriptions")]
+    pub async fn has_unclaimed_spaces(&self) -> StoreResult<bool> {
+        let sql = "SELECT EXISTS (SELECT 1 FROM spaces WHERE is_unclaimed)";
+        self.read_one(sql, &[]).await
     }
 
     /// Stops hosting at most `limit` restored spaces that no subscription has referenced since
@@ -138,94 +129,84 @@ impl Store {
     /// The spaces are retained until `delete_at` (seconds since 1970), or until the latest deletion
     /// date that any subscription was given, if that is later. The dates of all subscriptions are
     /// considered, because the host does not know which subscriptions used to host these spaces.
-    pub fn orphan_unclaimed_spaces(
+    #[operation("subscriptions")]
+    pub async fn orphan_unclaimed_spaces(
         &self,
         _permit: DeletionPermit,
         delete_at: u64,
         limit: usize,
-    ) -> StoreFuture<'_, u64> {
-        let op = Operation::new("orphan_unclaimed_spaces", "subscriptions");
-        self.run(op, async move {
-            let mut tx = self.begin_hosting().await?;
-            let spaces: Vec<ContentId> = tx.fetch_all(UNCLAIMED, &[&limit]).await?;
-            let locked = tx.lock_spaces(&spaces).await?;
-            let sql = "SELECT coalesce(max(kept_until), 0) FROM subscriptions WHERE kept_until > 0";
-            let delete_at = delete_at.max(tx.fetch_one(sql, &[]).await?);
-            let orphaned = tx.execute(ORPHAN_UNCLAIMED, &[&spaces, &delete_at]).await?;
-            hosting_state::recompute(&mut tx, &spaces, &locked).await?;
-            tx.commit().await?;
-            Ok(orphaned)
-        })
+    ) -> StoreResult<u64> {
+        let mut tx = self.begin_hosting().await?;
+        let spaces: Vec<ContentId> = tx.fetch_all(UNCLAIMED, &[&limit]).await?;
+        let locked = tx.lock_spaces(&spaces).await?;
+        let sql = "SELECT coalesce(max(kept_until), 0) FROM subscriptions WHERE kept_until > 0";
+        let delete_at = delete_at.max(tx.fetch_one(sql, &[]).await?);
+        let orphaned = tx.execute(ORPHAN_UNCLAIMED, &[&spaces, &delete_at]).await?;
+        hosting_state::recompute(&mut tx, &spaces, &locked).await?;
+        tx.commit().await?;
+        Ok(orphaned)
     }
 
     /// Returns at most `limit` unreferenced spaces whose retention has ended at `now`, oldest
     /// first.
-    pub fn orphaned_spaces(
+    #[operation("maintenance")]
+    pub async fn orphaned_spaces(
         &self,
         shard: Shard,
         now: u64,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<ContentId>> {
-        let op = Operation::new("orphaned_spaces", "maintenance");
-        self.run(op, async move {
-            self.read_all(ORPHANED, &[&shard, &now, &limit]).await
-        })
+    ) -> StoreResult<Vec<ContentId>> {
+        self.read_all(ORPHANED, &[&shard, &now, &limit]).await
     }
 
     /// Marks an orphaned space for deletion, like
     /// [`Store::begin_deleting`](crate::Store::begin_deleting). Returns false if it is referenced
     /// again or its retention has not ended.
-    pub fn begin_deleting_orphan<'a>(
-        &'a self,
+    #[operation("maintenance")]
+    pub async fn begin_deleting_orphan(
+        &self,
         _permit: DeletionPermit,
-        lease: &'a Lease,
-        space: &'a ContentId,
+        lease: &Lease,
+        space: &ContentId,
         now: u64,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("begin_deleting_orphan", "maintenance");
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let is_marked = tx.execute(BEGIN_DELETING_ORPHAN, &[&number, &now]).await? == 1;
-            if !is_marked {
-                // The space was listed as due for deletion but is not, so its `delete_at` may be
-                // damaged. Recompute `delete_at`, because otherwise the space would stay at the
-                // head of the queue of orphaned spaces.
-                hosting_state::recompute_locked(&mut tx, &[*space]).await?;
-            }
-            tx.commit().await?;
-            Ok(is_marked)
-        })
+    ) -> StoreResult<bool> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        let is_marked = tx.execute(BEGIN_DELETING_ORPHAN, &[&number, &now]).await? == 1;
+        if !is_marked {
+            // The space was listed as due for deletion but is not, so its `delete_at` may be
+            // damaged. Recompute `delete_at`, because otherwise the space would stay at the
+            // head of the queue of orphaned spaces.
+            hosting_state::recompute_locked(&mut tx, &[*space]).await?;
+        }
+        tx.commit().await?;
+        Ok(is_marked)
     }
 
     /// Returns at most `limit` spaces that are hosted only as carry spaces and have collections
     /// outside `sys.*` whose retention has ended at `now`, oldest first.
-    pub fn spaces_to_strip(
+    #[operation("maintenance")]
+    pub async fn spaces_to_strip(
         &self,
         shard: Shard,
         now: u64,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<ContentId>> {
-        let op = Operation::new("spaces_to_strip", "maintenance");
-        self.run(op, async move {
-            self.read_all(strip::TO_STRIP, &[&shard, &now, &limit])
-                .await
-        })
+    ) -> StoreResult<Vec<ContentId>> {
+        self.read_all(strip::TO_STRIP, &[&shard, &now, &limit])
+            .await
     }
 
     /// Removes one run of versions outside `sys.*` from a space that [`Self::spaces_to_strip`] has
     /// returned (05 §10.1). Returns true once no such version is left, or if the versions must be
     /// kept after all.
-    pub fn strip<'a>(
-        &'a self,
+    #[operation("maintenance")]
+    pub async fn strip(
+        &self,
         _permit: DeletionPermit,
-        lease: &'a Lease,
-        space: &'a ContentId,
+        lease: &Lease,
+        space: &ContentId,
         now: u64,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("strip", "maintenance");
-        self.run(op, async move {
-            strip::strip_one_run(self, lease, space, now).await
-        })
+    ) -> StoreResult<bool> {
+        strip::strip_one_run(self, lease, space, now).await
     }
 }
 

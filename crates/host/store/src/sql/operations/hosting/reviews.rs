@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
+use store_macros::operation;
 
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
@@ -173,93 +174,83 @@ pub(crate) const POSTPONE_BY_SPACE: &str = postpone_idle!(
 /// in the same transaction. Times are in seconds since 1970.
 impl Store {
     /// Requests a review of one subscription.
-    pub fn request_review<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, ()> {
-        let op = Operation::new("request_review", "subscriptions");
-        self.run(op, async move {
-            let params: Params = &[id, &None::<ContentId>];
-            self.write(REQUEST, params).await.map(drop)
-        })
+    #[operation("subscriptions")]
+    pub async fn request_review(&self, id: &SubscriptionId) -> StoreResult<()> {
+        let params: Params = &[id, &None::<ContentId>];
+        self.write(REQUEST, params).await.map(drop)
     }
 
     /// Requests a review of every account that has a pass for `space`.
-    pub fn request_reviews_for_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, ()> {
-        let op = Operation::new("request_reviews_for_space", "subscriptions");
-        self.run(op, async move {
-            self.write(REQUEST_FOR_SPACE, &[space]).await.map(drop)
-        })
+    #[operation("subscriptions")]
+    pub async fn request_reviews_for_space(&self, space: &ContentId) -> StoreResult<()> {
+        self.write(REQUEST_FOR_SPACE, &[space]).await.map(drop)
     }
 
     /// Reads one page of the spaces whose size has changed since their last review, and requests
     /// reviews of all subscriptions that reference those spaces. Pass 0 as the first `cursor`.
     /// Returns the next cursor, or `None` after the last page.
-    pub fn request_reviews_for_resized(&self, cursor: u64) -> StoreFuture<'_, Option<u64>> {
-        let op = Operation::new("request_reviews_for_resized", "maintenance");
-        self.run(op, async move {
-            let rows: Vec<Row> = self
-                .read_all(RESIZED_SPACES, &[&cursor, &RESIZED_PER_WRITE])
-                .await?;
-            let Some(last) = rows.last() else {
-                return Ok(None);
-            };
-            let ids: Vec<ContentId> = rows
-                .iter()
-                .map(|row| row.get(0))
-                .collect::<Result<_, _>>()?;
-            let sizes: Vec<u64> = rows
-                .iter()
-                .map(|row| row.get(1))
-                .collect::<Result<_, _>>()?;
-            // Request the reviews and mark the spaces as reviewed in separate transactions, so that
-            // no space is locked while the requests are written. After a crash between the two, the
-            // requests are merely made again.
-            self.write(REQUEST_FOR_RESIZED, &[&ids]).await?;
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            tx.lock_spaces(&ids).await?;
-            tx.execute_batch(MARK_REVIEWED, &[&ids, &sizes]).await?;
-            tx.commit().await?;
-            (rows.len() == RESIZED_PER_WRITE)
-                .then(|| last.get(2))
-                .transpose()
-        })
+    #[operation("maintenance")]
+    pub async fn request_reviews_for_resized(&self, cursor: u64) -> StoreResult<Option<u64>> {
+        let rows: Vec<Row> = self
+            .read_all(RESIZED_SPACES, &[&cursor, &RESIZED_PER_WRITE])
+            .await?;
+        let Some(last) = rows.last() else {
+            return Ok(None);
+        };
+        let ids: Vec<ContentId> = rows
+            .iter()
+            .map(|row| row.get(0))
+            .collect::<Result<_, _>>()?;
+        let sizes: Vec<u64> = rows
+            .iter()
+            .map(|row| row.get(1))
+            .collect::<Result<_, _>>()?;
+        // Request the reviews and mark the spaces as reviewed in separate transactions, so that
+        // no space is locked while the requests are written. After a crash between the two, the
+        // requests are merely made again.
+        self.write(REQUEST_FOR_RESIZED, &[&ids]).await?;
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        tx.lock_spaces(&ids).await?;
+        tx.execute_batch(MARK_REVIEWED, &[&ids, &sizes]).await?;
+        tx.commit().await?;
+        (rows.len() == RESIZED_PER_WRITE)
+            .then(|| last.get(2))
+            .transpose()
     }
 
     /// Requests low-priority reviews of one page of subscriptions: at most `limit`, with ids after
     /// `after`. If `idle_at` is given, none of them counts as idle before that time. Returns the
     /// page's last id. If no subscription is left, returns `None` and records `policy`, which
     /// identifies the host's billing policy, as the [`reviewed_policy`](Self::reviewed_policy).
-    pub fn request_all_reviews<'a>(
-        &'a self,
-        policy: &'a str,
+    #[operation("maintenance")]
+    pub async fn request_all_reviews(
+        &self,
+        policy: &str,
         idle_at: Option<u64>,
-        after: Option<&'a SubscriptionId>,
+        after: Option<&SubscriptionId>,
         limit: usize,
-    ) -> StoreFuture<'a, Option<SubscriptionId>> {
-        let op = Operation::new("request_all_reviews", "maintenance");
-        self.run(op, async move {
-            let after = after.map(ToString::to_string).unwrap_or_default();
-            let mut tx = self.begin_hosting().await?;
-            let last: Option<SubscriptionId> = tx.fetch_one(RANGE_END, &[&after, &limit]).await?;
-            if let Some(last) = &last {
-                tx.execute(POSTPONE_RANGE, &[&after, last, &idle_at])
-                    .await?;
-                tx.execute(REQUEST_RANGE, &[&after, last]).await?;
-            } else {
-                tx.execute(SET_POLICY, &[&policy]).await?;
-            }
-            tx.commit().await?;
-            Ok(last)
-        })
+    ) -> StoreResult<Option<SubscriptionId>> {
+        let after = after.map(ToString::to_string).unwrap_or_default();
+        let mut tx = self.begin_hosting().await?;
+        let last: Option<SubscriptionId> = tx.fetch_one(RANGE_END, &[&after, &limit]).await?;
+        if let Some(last) = &last {
+            tx.execute(POSTPONE_RANGE, &[&after, last, &idle_at])
+                .await?;
+            tx.execute(REQUEST_RANGE, &[&after, last]).await?;
+        } else {
+            tx.execute(SET_POLICY, &[&policy]).await?;
+        }
+        tx.commit().await?;
+        Ok(last)
     }
 
     /// Returns the text that identifies the billing policy under which reviews of all subscriptions
     /// were last requested. Returns `None` if that never happened, or if a restore has cleared the
     /// text.
-    pub fn reviewed_policy(&self) -> StoreFuture<'_, Option<String>> {
-        let op = Operation::new("reviewed_policy", "maintenance");
-        self.run(op, async move {
-            let sql = "SELECT value FROM host_properties WHERE name = 'reviewed_policy'";
-            self.read_optional(sql, &[]).await
-        })
+    #[operation("maintenance")]
+    pub async fn reviewed_policy(&self) -> StoreResult<Option<String>> {
+        let sql = "SELECT value FROM host_properties WHERE name = 'reviewed_policy'";
+        self.read_optional(sql, &[]).await
     }
 
     /// Makes the reviews start over after a restore or rollback. Deletes all quota notices and the
@@ -292,13 +283,11 @@ impl Store {
 
     /// Records that all passes have been processed after a restore. Also clears `reviewed_policy`,
     /// so that all subscriptions are reviewed again.
-    pub fn finish_restoring(&self) -> StoreFuture<'_, ()> {
-        let op = Operation::new("finish_restoring", "maintenance");
-        self.run(op, async move {
-            let sql = "DELETE FROM host_properties WHERE name IN ('restoring', 'reviewed_policy')";
-            let tx = self.begin_hosting().await?;
-            tx.execute_and_commit(sql, &[]).await.map(drop)
-        })
+    #[operation("maintenance")]
+    pub async fn finish_restoring(&self) -> StoreResult<()> {
+        let sql = "DELETE FROM host_properties WHERE name IN ('restoring', 'reviewed_policy')";
+        let tx = self.begin_hosting().await?;
+        tx.execute_and_commit(sql, &[]).await.map(drop)
     }
 
     /// Returns at most `limit` reviews that are due at `now` (seconds since 1970). A review is due
@@ -310,150 +299,128 @@ impl Store {
     }
 
     /// Like [`Self::due_reviews`], but returns only the reviews that belong to `shards`.
-    pub fn due_reviews_in(
+    #[operation("maintenance", name = "due_reviews")]
+    pub async fn due_reviews_in(
         &self,
         shards: Vec<Shard>,
         now: u64,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<DueReview>> {
-        let op = Operation::new("due_reviews", "maintenance");
-        self.run(op, async move {
-            let params: Params = &[&now, &limit, &self.backend.shards(), &shards];
-            let mut lengths = BTreeMap::<u32, usize>::new();
-            let mut due = BTreeMap::new();
-            for row in self.read_all::<Row>(DUE, params).await? {
-                let queue = row.get("queue")?;
-                let turn = *lengths
-                    .entry(queue)
-                    .and_modify(|length| *length += 1)
-                    .or_default();
-                due.insert((turn, queue), DueReview::from_row(row)?);
-            }
-            let is_requested = |review: &DueReview| shards.contains(&review.shard);
-            Ok(due.into_values().filter(is_requested).take(limit).collect())
-        })
+    ) -> StoreResult<Vec<DueReview>> {
+        let params: Params = &[&now, &limit, &self.backend.shards(), &shards];
+        let mut lengths = BTreeMap::<u32, usize>::new();
+        let mut due = BTreeMap::new();
+        for row in self.read_all::<Row>(DUE, params).await? {
+            let queue = row.get("queue")?;
+            let turn = *lengths
+                .entry(queue)
+                .and_modify(|length| *length += 1)
+                .or_default();
+            due.insert((turn, queue), DueReview::from_row(row)?);
+        }
+        let is_requested = |review: &DueReview| shards.contains(&review.shard);
+        Ok(due.into_values().filter(is_requested).take(limit).collect())
     }
 
     /// Finishes a review: makes it due again at `next_at` (seconds since 1970), or dequeues it if
     /// `next_at` is `None`. If the review was requested again while it ran, it stays due instead,
     /// behind the other reviews that changes have requested.
-    pub fn finish_review<'a>(
-        &'a self,
-        review: &'a DueReview,
-        next_at: Option<u64>,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("finish_review", "maintenance");
-        self.run(op, async move {
-            let sql = match next_at {
-                Some(_) => "UPDATE reviews SET due_at = $3 WHERE id = $1 AND requests = $2",
-                None => "DELETE FROM reviews WHERE id = $1 AND requests = $2",
-            };
-            let mut tx = self.begin_hosting().await?;
-            if tx
-                .execute(sql, &[&review.id, &review.requests, &next_at])
-                .await?
-                == 0
-            {
-                tx.execute(REQUEUE, &[&review.id]).await?;
-            }
-            tx.commit().await
-        })
+    #[operation("maintenance")]
+    pub async fn finish_review(&self, review: &DueReview, next_at: Option<u64>) -> StoreResult<()> {
+        let sql = match next_at {
+            Some(_) => "UPDATE reviews SET due_at = $3 WHERE id = $1 AND requests = $2",
+            None => "DELETE FROM reviews WHERE id = $1 AND requests = $2",
+        };
+        let mut tx = self.begin_hosting().await?;
+        if tx
+            .execute(sql, &[&review.id, &review.requests, &next_at])
+            .await?
+            == 0
+        {
+            tx.execute(REQUEUE, &[&review.id]).await?;
+        }
+        tx.commit().await
     }
 
     /// Records a subscription's size in `bytes` at `now`, and the time `sweep_at` at which the
     /// sweep must check the subscription. `idle_at` is the time at which the subscription will
     /// count as idle, and is stored only if no such time is stored yet. If the subscription was
     /// deleted, deletes its usage history instead.
-    pub fn record_usage<'a>(
-        &'a self,
-        id: &'a SubscriptionId,
+    #[operation("maintenance")]
+    pub async fn record_usage(
+        &self,
+        id: &SubscriptionId,
         bytes: u64,
         idle_at: Option<u64>,
         sweep_at: Option<u64>,
         now: u64,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("record_usage", "maintenance");
-        self.run(op, async move {
-            let mut tx = self.begin_hosting().await?;
-            let sql = "SELECT bytes, idle_at, sweep_at FROM subscriptions WHERE id = $1 FOR UPDATE";
-            let Some(row) = tx.fetch_optional::<Row>(sql, &[id]).await? else {
-                let sql = "DELETE FROM usage_history WHERE id = $1";
-                return tx.execute_and_commit(sql, &[id]).await.map(drop);
-            };
-            let old_bytes: u64 = row.get(0)?;
-            let old_idle_at: Option<u64> = row.get(1)?;
-            let idle_at = old_idle_at.or(idle_at);
-            if (bytes, idle_at, sweep_at) != (old_bytes, old_idle_at, row.get(2)?) {
-                let sql =
-                    "UPDATE subscriptions SET bytes = $2, idle_at = $3, sweep_at = $4 WHERE id = $1";
-                tx.execute(sql, &[id, &bytes, &idle_at, &sweep_at]).await?;
-            }
-            if bytes != old_bytes {
-                tx.execute(RECORD_DAY, &[id, &(now - now % DAY), &bytes])
-                    .await?;
-            }
-            tx.commit().await
-        })
+    ) -> StoreResult<()> {
+        let mut tx = self.begin_hosting().await?;
+        let sql = "SELECT bytes, idle_at, sweep_at FROM subscriptions WHERE id = $1 FOR UPDATE";
+        let Some(row) = tx.fetch_optional::<Row>(sql, &[id]).await? else {
+            let sql = "DELETE FROM usage_history WHERE id = $1";
+            return tx.execute_and_commit(sql, &[id]).await.map(drop);
+        };
+        let old_bytes: u64 = row.get(0)?;
+        let old_idle_at: Option<u64> = row.get(1)?;
+        let idle_at = old_idle_at.or(idle_at);
+        if (bytes, idle_at, sweep_at) != (old_bytes, old_idle_at, row.get(2)?) {
+            let sql =
+                "UPDATE subscriptions SET bytes = $2, idle_at = $3, sweep_at = $4 WHERE id = $1";
+            tx.execute(sql, &[id, &bytes, &idle_at, &sweep_at]).await?;
+        }
+        if bytes != old_bytes {
+            tx.execute(RECORD_DAY, &[id, &(now - now % DAY), &bytes])
+                .await?;
+        }
+        tx.commit().await
     }
 
     /// Returns one entry for each of the last 400 UTC days on which a subscription's size changed,
     /// oldest first. An entry has the start of the day in seconds since 1970, and the day's last
     /// size in bytes.
-    pub fn usage_history<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Vec<(u64, u64)>> {
-        let op = Operation::new("usage_history", "subscriptions");
-        self.run(op, async move { self.read_all(HISTORY, &[id]).await })
+    #[operation("subscriptions")]
+    pub async fn usage_history(&self, id: &SubscriptionId) -> StoreResult<Vec<(u64, u64)>> {
+        self.read_all(HISTORY, &[id]).await
     }
 
     /// Deletes a batch of usage history that is over 400 days old. Also deletes the quota notices
     /// whose `clears_at` is at or before `now`, except those whose account has a review due.
-    pub fn prune_reviews(&self, now: u64) -> StoreFuture<'_, ()> {
-        let op = Operation::new("prune_reviews", "maintenance");
-        self.run(op, async move {
-            let mut tx = self.begin_hosting().await?;
-            let cutoff = now.saturating_sub(HISTORY_SECONDS);
-            tx.execute(PRUNE_HISTORY, &[&cutoff, &HISTORY_ROWS_PER_PRUNE])
-                .await?;
-            tx.execute_and_commit(PRUNE_NOTICES, &[&now])
-                .await
-                .map(drop)
-        })
+    #[operation("maintenance")]
+    pub async fn prune_reviews(&self, now: u64) -> StoreResult<()> {
+        let mut tx = self.begin_hosting().await?;
+        let cutoff = now.saturating_sub(HISTORY_SECONDS);
+        tx.execute(PRUNE_HISTORY, &[&cutoff, &HISTORY_ROWS_PER_PRUNE])
+            .await?;
+        tx.execute_and_commit(PRUNE_NOTICES, &[&now])
+            .await
+            .map(drop)
     }
 
     /// Returns the time at which an account becomes idle unless it syncs or signs a request first.
     /// Returns `None` if the account has no such deadline.
-    pub fn idle_deadline<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Option<u64>> {
-        let op = Operation::new("idle_deadline", "subscriptions");
-        self.run(op, async move {
-            let sql = "SELECT idle_at FROM subscriptions WHERE id = $1";
-            let row: Option<Option<u64>> = self.read_optional(sql, &[id]).await?;
-            Ok(row.flatten())
-        })
+    #[operation("subscriptions")]
+    pub async fn idle_deadline(&self, id: &SubscriptionId) -> StoreResult<Option<u64>> {
+        let sql = "SELECT idle_at FROM subscriptions WHERE id = $1";
+        let row: Option<Option<u64>> = self.read_optional(sql, &[id]).await?;
+        Ok(row.flatten())
     }
 
     /// Postpones the time at which an account becomes idle to `idle_at` (seconds since 1970). Does
     /// nothing if the account has no such deadline, or already has a later one.
-    pub fn postpone_idle_deadline<'a>(
-        &'a self,
-        id: &'a SubscriptionId,
+    #[operation("subscriptions")]
+    pub async fn postpone_idle_deadline(
+        &self,
+        id: &SubscriptionId,
         idle_at: u64,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("postpone_idle_deadline", "subscriptions");
-        self.run(op, async move {
-            self.postpone_idle(POSTPONE_BY_ID, &[id, &idle_at]).await
-        })
+    ) -> StoreResult<()> {
+        self.postpone_idle(POSTPONE_BY_ID, &[id, &idle_at]).await
     }
 
     /// Like [`Self::postpone_idle_deadline`], for every account that hosts one of `spaces`.
-    pub fn record_syncs<'a>(
-        &'a self,
-        spaces: &'a [ContentId],
-        idle_at: u64,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("record_syncs", "subscriptions");
-        self.run(op, async move {
-            self.postpone_idle(POSTPONE_BY_SPACE, &[&spaces, &idle_at])
-                .await
-        })
+    #[operation("subscriptions")]
+    pub async fn record_syncs(&self, spaces: &[ContentId], idle_at: u64) -> StoreResult<()> {
+        self.postpone_idle(POSTPONE_BY_SPACE, &[&spaces, &idle_at])
+            .await
     }
 
     /// Runs a statement that postpones the time at which subscriptions count as idle. Also requests

@@ -6,6 +6,7 @@ use minca_hosting::shared_space_limit::{
     Activity, CATCH_UP_SECONDS, Reasons, SharedSpaceLimit, Stage, day_of,
 };
 use minca_record::content_id::ContentId;
+use store_macros::operation;
 
 use super::reviews::REQUEST_FOR_SPACE;
 use crate::error::{StoreFuture, StoreResult, corrupt};
@@ -93,41 +94,37 @@ impl Store {
     /// Updates the recorded writers and readers of spaces from `events`, in order. `now` is in
     /// seconds since 1970. At most `max_users` writers and `max_users` readers are recorded per
     /// space, and further ones are ignored. The call is idempotent.
-    pub fn record_users<'a>(
-        &'a self,
-        events: &'a [UserEvent],
+    #[operation("subscriptions")]
+    pub async fn record_users(
+        &self,
+        events: &[UserEvent],
         max_users: u64,
         now: u64,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("record_users", "subscriptions");
-        self.run(op, async move {
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            let day = day_of(now);
-            for event in events {
-                let space = &event.space;
-                let hash = &event.hash;
-                if event.action == UserAction::Remove {
-                    tx.execute(REMOVE_WRITER, &[space, hash]).await?;
-                    continue;
-                }
-                let is_writer = event.action != UserAction::Read;
-                let created_by = (event.action == UserAction::WriteHistory)
-                    .then(|| now.saturating_sub(CATCH_UP_SECONDS));
-                let params: Params = &[&is_writer, space, hash, &day, &max_users, &created_by];
-                tx.execute(RECORD_USER, params).await?;
+    ) -> StoreResult<()> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        let day = day_of(now);
+        for event in events {
+            let space = &event.space;
+            let hash = &event.hash;
+            if event.action == UserAction::Remove {
+                tx.execute(REMOVE_WRITER, &[space, hash]).await?;
+                continue;
             }
-            tx.commit().await
-        })
+            let is_writer = event.action != UserAction::Read;
+            let created_by = (event.action == UserAction::WriteHistory)
+                .then(|| now.saturating_sub(CATCH_UP_SECONDS));
+            let params: Params = &[&is_writer, space, hash, &day, &max_users, &created_by];
+            tx.execute(RECORD_USER, params).await?;
+        }
+        tx.commit().await
     }
 
     /// Deletes up to `limit` writers and readers whose last activity is outside `days`, and returns
     /// their number.
-    pub fn expire_users(&self, days: RangeInclusive<u64>, limit: usize) -> StoreFuture<'_, u64> {
-        let op = Operation::new("expire_users", "subscriptions");
-        self.run(op, async move {
-            let params: Params = &[days.start(), days.end(), &limit];
-            self.write(EXPIRE_USERS, params).await
-        })
+    #[operation("subscriptions")]
+    pub async fn expire_users(&self, days: RangeInclusive<u64>, limit: usize) -> StoreResult<u64> {
+        let params: Params = &[days.start(), days.end(), &limit];
+        self.write(EXPIRE_USERS, params).await
     }
 
     /// Returns a page of the spaces to check against the shared-space limit: those that have
@@ -157,66 +154,60 @@ impl Store {
     /// Returns the activity and the shared-space limit state of each of `spaces`, in no particular
     /// order. Only the writers and readers that were active on or after `first_day` (a day number
     /// from `day_of`) are counted.
-    pub fn shared_space_statuses<'a>(
-        &'a self,
-        spaces: &'a [ContentId],
+    #[operation("subscriptions")]
+    pub async fn shared_space_statuses(
+        &self,
+        spaces: &[ContentId],
         first_day: u64,
-    ) -> StoreFuture<'a, Vec<SharedSpaceStatus>> {
-        let op = Operation::new("shared_space_statuses", "subscriptions");
-        self.run(op, async move {
-            self.read_all(STATUSES, &[&spaces, &first_day]).await
-        })
+    ) -> StoreResult<Vec<SharedSpaceStatus>> {
+        self.read_all(STATUSES, &[&spaces, &first_day]).await
     }
 
     /// Returns the spaces that a carry space has passes for and that are recorded as over the
     /// shared-space limit, each with its state.
-    pub fn shared_space_limits_for<'a>(
-        &'a self,
-        carry_space: &'a ContentId,
-    ) -> StoreFuture<'a, Vec<(ContentId, SharedSpaceLimit)>> {
-        let op = Operation::new("shared_space_limits_for", "subscriptions");
-        self.run(op, async move {
-            let rows: Vec<Row> = self.read_all(BY_CARRY_SPACE, &[carry_space]).await?;
-            let decode = |row: &Row| Ok((row.get("space")?, decode_limit(row)?));
-            rows.iter().map(decode).collect()
-        })
+    #[operation("subscriptions")]
+    pub async fn shared_space_limits_for(
+        &self,
+        carry_space: &ContentId,
+    ) -> StoreResult<Vec<(ContentId, SharedSpaceLimit)>> {
+        let rows: Vec<Row> = self.read_all(BY_CARRY_SPACE, &[carry_space]).await?;
+        let decode = |row: &Row| Ok((row.get("space")?, decode_limit(row)?));
+        rows.iter().map(decode).collect()
     }
 
     /// Replaces a space's state under the shared-space limit, or deletes the state if `limit` is
     /// `None`. If the new stage is [`Stage::Forgotten`], the space's recorded writers are deleted
     /// too. Also requests reviews of the accounts with a pass for the space, and those reviews
     /// apply the change.
-    pub fn write_shared_space_limit<'a>(
-        &'a self,
-        space: &'a ContentId,
-        limit: Option<&'a SharedSpaceLimit>,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("write_shared_space_limit", "subscriptions");
-        self.run(op, async move {
-            let mut tx = self.begin_hosting().await?;
-            let sql = "DELETE FROM shared_space_limits WHERE space = $1";
-            tx.execute(sql, &[space]).await?;
-            if let Some(limit) = limit {
-                let params: Params = &[
-                    space,
-                    &STAGES.iter().position(|stage| *stage == limit.stage),
-                    &limit.since,
-                    &limit.until,
-                    &limit.reasons.writers,
-                    &limit.reasons.bytes,
-                    &limit.under_since,
-                    &limit.clearing_since,
-                    &limit.unserved_since,
-                ];
-                tx.execute(INSERT_LIMIT, params).await?;
-                if limit.stage == Stage::Forgotten {
-                    let sql = "DELETE FROM space_users WHERE is_writer = true AND space = $1";
-                    tx.execute(sql, &[space]).await?;
-                }
+    #[operation("subscriptions")]
+    pub async fn write_shared_space_limit(
+        &self,
+        space: &ContentId,
+        limit: Option<&SharedSpaceLimit>,
+    ) -> StoreResult<()> {
+        let mut tx = self.begin_hosting().await?;
+        let sql = "DELETE FROM shared_space_limits WHERE space = $1";
+        tx.execute(sql, &[space]).await?;
+        if let Some(limit) = limit {
+            let params: Params = &[
+                space,
+                &STAGES.iter().position(|stage| *stage == limit.stage),
+                &limit.since,
+                &limit.until,
+                &limit.reasons.writers,
+                &limit.reasons.bytes,
+                &limit.under_since,
+                &limit.clearing_since,
+                &limit.unserved_since,
+            ];
+            tx.execute(INSERT_LIMIT, params).await?;
+            if limit.stage == Stage::Forgotten {
+                let sql = "DELETE FROM space_users WHERE is_writer = true AND space = $1";
+                tx.execute(sql, &[space]).await?;
             }
-            tx.execute(REQUEST_FOR_SPACE, &[space]).await?;
-            tx.commit().await
-        })
+        }
+        tx.execute(REQUEST_FOR_SPACE, &[space]).await?;
+        tx.commit().await
     }
 }
 

@@ -8,6 +8,7 @@ use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH};
+use store_macros::operation;
 
 use super::attachments::{
     Detachment, PENDING_SUSPENSION, PENDING_SUSPENSIONS, PauseChange, attach,
@@ -152,114 +153,98 @@ const RECORD_BILLING_MODE: &str = "INSERT INTO host_properties (name, value)
 /// use optimistic concurrency on the revision.
 impl Store {
     /// Looks up a subscription.
-    pub fn subscription<'a>(
-        &'a self,
-        id: &'a SubscriptionId,
-    ) -> StoreFuture<'a, Option<Subscription>> {
-        let op = Operation::new("subscription", "subscriptions");
-        self.run(op, async move { self.read_optional(BY_ID, &[id]).await })
+    #[operation("subscriptions")]
+    pub async fn subscription(&self, id: &SubscriptionId) -> StoreResult<Option<Subscription>> {
+        self.read_optional(BY_ID, &[id]).await
     }
 
     /// Returns at most `limit` subscriptions with ids after `after`, ordered by id.
-    pub fn subscriptions<'a>(
-        &'a self,
-        after: Option<&'a SubscriptionId>,
+    #[operation("subscriptions")]
+    pub async fn subscriptions(
+        &self,
+        after: Option<&SubscriptionId>,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<Subscription>> {
-        let op = Operation::new("subscriptions", "subscriptions");
-        self.run(op, async move {
-            let after = after.map(ToString::to_string).unwrap_or_default();
-            self.read_all(PAGE, &[&after, &limit]).await
-        })
+    ) -> StoreResult<Vec<Subscription>> {
+        let after = after.map(ToString::to_string).unwrap_or_default();
+        self.read_all(PAGE, &[&after, &limit]).await
     }
 
     /// Returns the subscriptions that have attached a carry space, ordered by id.
-    pub fn subscriptions_for<'a>(
-        &'a self,
-        carry_space: &'a ContentId,
-    ) -> StoreFuture<'a, Vec<Subscription>> {
-        let op = Operation::new("subscriptions_for", "subscriptions");
-        self.run(op, async move {
-            self.read_all(BY_CARRY_SPACE, &[carry_space]).await
-        })
+    #[operation("subscriptions")]
+    pub async fn subscriptions_for(
+        &self,
+        carry_space: &ContentId,
+    ) -> StoreResult<Vec<Subscription>> {
+        self.read_all(BY_CARRY_SPACE, &[carry_space]).await
     }
 
     /// Returns the subscriptions that have attached any of an account's carry spaces, in no order.
-    pub fn subscriptions_of<'a>(&'a self, account: &'a Did) -> StoreFuture<'a, Vec<Subscription>> {
-        let op = Operation::new("subscriptions_of", "subscriptions");
-        self.run(
-            op,
-            async move { self.read_all(BY_ACCOUNT, &[account]).await },
-        )
+    #[operation("subscriptions")]
+    pub async fn subscriptions_of(&self, account: &Did) -> StoreResult<Vec<Subscription>> {
+        self.read_all(BY_ACCOUNT, &[account]).await
     }
 
     /// Returns the subscriptions of at most `limit` passes that host or retain `space`. Members
     /// come first, so that strangers cannot displace them. Within each group, older passes come
     /// first, and then older subscriptions.
-    pub fn subscriptions_retaining<'a>(
-        &'a self,
-        space: &'a ContentId,
+    #[operation("subscriptions")]
+    pub async fn subscriptions_retaining(
+        &self,
+        space: &ContentId,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<RetainingSubscription>> {
-        let op = Operation::new("subscriptions_retaining", "subscriptions");
-        self.run(op, async move {
-            let Some(constitution): Option<Vec<u8>> =
-                self.read_optional(PASSED_CONSTITUTION, &[space]).await?
-            else {
-                return Ok(Vec::new());
-            };
-            let founders = list_founders(space, &constitution).unwrap_or_default();
-            let passes: Vec<(ContentId, bool)> = self
-                .read_all(RETAINING, &[space, &limit, &founders])
-                .await?;
-            let mut found = Vec::new();
-            for (carry_space, is_member) in passes {
-                let mut attached: Vec<Subscription> =
-                    self.read_all(BY_CARRY_SPACE, &[&carry_space]).await?;
-                attached.sort_by_key(|subscription| subscription.created_at);
-                for subscription in attached {
-                    found.push(RetainingSubscription {
-                        subscription,
-                        is_member,
-                    });
-                }
+    ) -> StoreResult<Vec<RetainingSubscription>> {
+        let Some(constitution): Option<Vec<u8>> =
+            self.read_optional(PASSED_CONSTITUTION, &[space]).await?
+        else {
+            return Ok(Vec::new());
+        };
+        let founders = list_founders(space, &constitution).unwrap_or_default();
+        let passes: Vec<(ContentId, bool)> = self
+            .read_all(RETAINING, &[space, &limit, &founders])
+            .await?;
+        let mut found = Vec::new();
+        for (carry_space, is_member) in passes {
+            let mut attached: Vec<Subscription> =
+                self.read_all(BY_CARRY_SPACE, &[&carry_space]).await?;
+            attached.sort_by_key(|subscription| subscription.created_at);
+            for subscription in attached {
+                found.push(RetainingSubscription {
+                    subscription,
+                    is_member,
+                });
             }
-            Ok(found)
-        })
+        }
+        Ok(found)
     }
 
     /// Returns the constitution of `space`, if a pass names that space.
-    pub fn passed_constitution<'a>(
-        &'a self,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, Option<Constitution>> {
-        let op = Operation::new("passed_constitution", "subscriptions");
-        self.run(op, async move {
-            let stored: Option<Vec<u8>> = self.read_optional(PASSED_CONSTITUTION, &[space]).await?;
-            Ok(stored.and_then(|stored| parse_constitution(space, &stored)))
-        })
+    #[operation("subscriptions")]
+    pub async fn passed_constitution(
+        &self,
+        space: &ContentId,
+    ) -> StoreResult<Option<Constitution>> {
+        let stored: Option<Vec<u8>> = self.read_optional(PASSED_CONSTITUTION, &[space]).await?;
+        Ok(stored.and_then(|stored| parse_constitution(space, &stored)))
     }
 
     /// Whether `account` is or was a member of a stored space. This scans the members of all spaces,
     /// so only an operator's request may call it.
-    pub fn is_member_of_any_space<'a>(&'a self, account: &'a Did) -> StoreFuture<'a, bool> {
-        let op = Operation::new("is_member_of_any_space", "maintenance");
+    #[operation("maintenance")]
+    pub async fn is_member_of_any_space(&self, account: &Did) -> StoreResult<bool> {
         let sql = "SELECT EXISTS (SELECT 1 FROM readers WHERE did = $1)";
-        self.run(op, async move { self.read_one(sql, &[account]).await })
+        self.read_one(sql, &[account]).await
     }
 
     /// Returns at most `limit` subscriptions with a monthly payment and ids after `after`, ordered
     /// by id.
-    pub fn subscriptions_with_renewal<'a>(
-        &'a self,
-        after: Option<&'a SubscriptionId>,
+    #[operation("subscriptions")]
+    pub async fn subscriptions_with_renewal(
+        &self,
+        after: Option<&SubscriptionId>,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<Subscription>> {
-        let op = Operation::new("subscriptions_with_renewal", "subscriptions");
-        self.run(op, async move {
-            let after = after.map(ToString::to_string).unwrap_or_default();
-            self.read_all(WITH_RENEWAL, &[&after, &limit]).await
-        })
+    ) -> StoreResult<Vec<Subscription>> {
+        let after = after.map(ToString::to_string).unwrap_or_default();
+        self.read_all(WITH_RENEWAL, &[&after, &limit]).await
     }
 
     /// Pauses a carry space, so that it hosts nothing, if none of its subscriptions is in service
@@ -269,17 +254,15 @@ impl Store {
     ///
     /// During a restore, only a suspension pauses the carry space, and only if its passes are
     /// known. Otherwise the suspension stays [pending](Self::pending_suspensions).
-    pub fn apply_pause<'a>(&'a self, carry_space: &'a ContentId) -> StoreFuture<'a, ()> {
-        let op = Operation::new("apply_pause", "subscriptions");
-        self.run(op, async move {
-            let mut tx = self.begin_hosting().await?;
-            tx.lock_carry_spaces(&[*carry_space]).await?;
-            if let Some(pause) = PauseChange::prepare_after_merge(&mut tx, *carry_space).await? {
-                let locked = tx.lock_spaces(&pause.spaces).await?;
-                pause.apply(&mut tx, &locked).await?;
-            }
-            tx.commit().await
-        })
+    #[operation("subscriptions")]
+    pub async fn apply_pause(&self, carry_space: &ContentId) -> StoreResult<()> {
+        let mut tx = self.begin_hosting().await?;
+        tx.lock_carry_spaces(&[*carry_space]).await?;
+        if let Some(pause) = PauseChange::prepare_after_merge(&mut tx, *carry_space).await? {
+            let locked = tx.lock_spaces(&pause.spaces).await?;
+            pause.apply(&mut tx, &locked).await?;
+        }
+        tx.commit().await
     }
 
     /// Pauses a carry space if it has a pending suspension and its passes are known. Returns
@@ -297,12 +280,9 @@ impl Store {
     /// Returns the suspensions that are not in effect yet, because a restore has yet to read the
     /// account's passes. Each entry is a [`DecisionKey::id`](crate::DecisionKey::id), and a carry
     /// space that the suspension has yet to pause.
-    pub fn pending_suspensions(&self) -> StoreFuture<'_, Vec<(ContentId, ContentId)>> {
-        let op = Operation::new("pending_suspensions", "subscriptions");
-        self.run(
-            op,
-            async move { self.read_all(PENDING_SUSPENSIONS, &[]).await },
-        )
+    #[operation("subscriptions")]
+    pub async fn pending_suspensions(&self) -> StoreResult<Vec<(ContentId, ContentId)>> {
+        self.read_all(PENDING_SUSPENSIONS, &[]).await
     }
 
     /// Atomically writes a subscription, records the signed request that changed it for replay
@@ -331,191 +311,164 @@ impl Store {
     /// Deletes a subscription, detaches its carry space, and queues its backup for deletion. Spaces
     /// that lose a reference are retained until at least `delete_at` (seconds since 1970). Returns
     /// false if the subscription is not at `revision`.
-    pub fn delete_subscription<'a>(
-        &'a self,
+    #[operation("subscriptions")]
+    pub async fn delete_subscription(
+        &self,
         _permit: DeletionPermit,
-        id: &'a SubscriptionId,
+        id: &SubscriptionId,
         revision: u64,
         delete_at: u64,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("delete_subscription", "subscriptions");
-        self.run(op, async move {
-            let mut tx = self.begin_hosting().await?;
-            let is_deleted = delete(&mut tx, id, revision, delete_at).await?;
-            tx.commit().await?;
-            Ok(is_deleted)
-        })
+    ) -> StoreResult<bool> {
+        let mut tx = self.begin_hosting().await?;
+        let is_deleted = delete(&mut tx, id, revision, delete_at).await?;
+        tx.commit().await?;
+        Ok(is_deleted)
     }
 
     /// Returns a subscription's revision, which can be read even if the rest of its row is damaged.
-    pub fn subscription_revision<'a>(
-        &'a self,
-        id: &'a SubscriptionId,
-    ) -> StoreFuture<'a, Option<u64>> {
-        let op = Operation::new("subscription_revision", "subscriptions");
+    #[operation("subscriptions")]
+    pub async fn subscription_revision(&self, id: &SubscriptionId) -> StoreResult<Option<u64>> {
         let sql = "SELECT revision FROM subscriptions WHERE id = $1";
-        self.run(op, async move { self.read_optional(sql, &[id]).await })
+        self.read_optional(sql, &[id]).await
     }
 
     /// Atomically inserts subscriptions from their backups, each with its carry space or
     /// self-funded space. That space is scheduled for restore unless it has a row. Skips a
     /// subscription that exists, or that was deleted at the backup's revision or a later one.
     /// Returns the number inserted.
-    pub fn restore_subscriptions<'a>(
-        &'a self,
-        backups: &'a [(Subscription, Option<NewSpace>)],
-    ) -> StoreFuture<'a, u64> {
-        let op = Operation::new("restore_subscriptions", "subscriptions");
-        self.run(op, async move {
-            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
-            let keys = column(backups, |(backup, _)| RecordKey::subscription(&backup.id));
-            let deleted = records::deleted_revisions(&mut tx, &keys).await?;
+    #[operation("subscriptions")]
+    pub async fn restore_subscriptions(
+        &self,
+        backups: &[(Subscription, Option<NewSpace>)],
+    ) -> StoreResult<u64> {
+        let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+        let keys = column(backups, |(backup, _)| RecordKey::subscription(&backup.id));
+        let deleted = records::deleted_revisions(&mut tx, &keys).await?;
 
-            let mut restored = Vec::new();
-            let mut to_attach = Vec::new();
-            for ((subscription, space), key) in backups.iter().zip(&keys) {
-                if deleted.get(&records::digest(key)) < Some(&subscription.revision)
-                    && subscription_row::write_backed_up(&mut tx, INSERT, subscription, None)
-                        .await?
-                {
-                    restored.push(subscription.id);
-                    to_attach.extend(space.as_ref().map(|space| (subscription, space)));
-                }
+        let mut restored = Vec::new();
+        let mut to_attach = Vec::new();
+        for ((subscription, space), key) in backups.iter().zip(&keys) {
+            if deleted.get(&records::digest(key)) < Some(&subscription.revision)
+                && subscription_row::write_backed_up(&mut tx, INSERT, subscription, None).await?
+            {
+                restored.push(subscription.id);
+                to_attach.extend(space.as_ref().map(|space| (subscription, space)));
             }
-            ledger::restore_dates(&mut tx, &restored).await?;
+        }
+        ledger::restore_dates(&mut tx, &restored).await?;
 
-            let affected = column(&to_attach, |(_, space)| space.space);
-            let locked = tx.lock_spaces(&affected).await?;
-            let to_attach = column(&to_attach, |(backup, space)| (*backup, Some(*space)));
-            attach(&mut tx, &to_attach, InitialContents::FromBucket, &locked).await?;
-            tx.commit().await?;
-            Ok(restored.len() as u64)
-        })
+        let affected = column(&to_attach, |(_, space)| space.space);
+        let locked = tx.lock_spaces(&affected).await?;
+        let to_attach = column(&to_attach, |(backup, space)| (*backup, Some(*space)));
+        attach(&mut tx, &to_attach, InitialContents::FromBucket, &locked).await?;
+        tx.commit().await?;
+        Ok(restored.len() as u64)
     }
 
     /// Records a signed request that changed no subscription, so that a replay of the request is
     /// detected. An existing entry is left unchanged.
-    pub fn accept_request<'a>(&'a self, request: &'a AcceptedRequest) -> StoreFuture<'a, ()> {
-        let op = Operation::new("accept_request", "subscriptions");
-        self.run(op, async move {
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            record_request(&mut tx, request).await?;
-            tx.commit().await
-        })
+    #[operation("subscriptions")]
+    pub async fn accept_request(&self, request: &AcceptedRequest) -> StoreResult<()> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        record_request(&mut tx, request).await?;
+        tx.commit().await
     }
 
     /// Whether a request was accepted and its entry has not expired at `now` (seconds since 1970).
-    pub fn has_accepted<'a>(&'a self, request: &'a ReplayKey, now: u64) -> StoreFuture<'a, bool> {
-        let op = Operation::new("has_accepted", "subscriptions");
-        self.run(op, async move {
-            let sql =
-                "SELECT expires_at FROM accepted_requests WHERE key = $1 AND expires_at >= $2";
-            let row: Option<i64> = self.read_optional(sql, &[&request.0, &now]).await?;
-            Ok(row.is_some())
-        })
+    #[operation("subscriptions")]
+    pub async fn has_accepted(&self, request: &ReplayKey, now: u64) -> StoreResult<bool> {
+        let sql = "SELECT expires_at FROM accepted_requests WHERE key = $1 AND expires_at >= $2";
+        let row: Option<i64> = self.read_optional(sql, &[&request.0, &now]).await?;
+        Ok(row.is_some())
     }
 
     /// Returns at most `limit` subscriptions that are due for the sweep at `now`, each with the
     /// time at which it became due. Times are in seconds since 1970. The results are ordered by
     /// that time and then by id, and start after the entry `after`.
-    pub fn subscriptions_to_sweep<'a>(
-        &'a self,
+    #[operation("subscriptions")]
+    pub async fn subscriptions_to_sweep(
+        &self,
         now: u64,
-        after: Option<&'a (u64, SubscriptionId)>,
+        after: Option<&(u64, SubscriptionId)>,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<(u64, SubscriptionId)>> {
-        let op = Operation::new("subscriptions_to_sweep", "subscriptions");
-        self.run(op, async move {
-            let (sweep_at, id) = cursor(after.copied());
-            self.read_all(TO_SWEEP, &[&now, &sweep_at, &id, &limit])
-                .await
-        })
+    ) -> StoreResult<Vec<(u64, SubscriptionId)>> {
+        let (sweep_at, id) = cursor(after.copied());
+        self.read_all(TO_SWEEP, &[&now, &sweep_at, &id, &limit])
+            .await
     }
 
     /// Returns at most `limit` subscriptions that have a deletion date, soonest first. They start
     /// after the [`SubscriptionWithNotice::position`] `after`.
-    pub fn subscriptions_with_notice(
+    #[operation("subscriptions")]
+    pub async fn subscriptions_with_notice(
         &self,
         after: Option<(u64, SubscriptionId)>,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<SubscriptionWithNotice>> {
-        let op = Operation::new("subscriptions_with_notice", "subscriptions");
-        self.run(op, async move {
-            let (sweep_at, id) = cursor(after);
-            self.read_intact(WITH_NOTICE, &[&sweep_at, &id, &limit])
-                .await
-        })
+    ) -> StoreResult<Vec<SubscriptionWithNotice>> {
+        let (sweep_at, id) = cursor(after);
+        self.read_intact(WITH_NOTICE, &[&sweep_at, &id, &limit])
+            .await
     }
 
     /// Returns at most `limit` subscriptions that have neither a carry space nor a pass, with ids
     /// after `after`, ordered by id.
-    pub fn unattached_subscriptions(
+    #[operation("subscriptions")]
+    pub async fn unattached_subscriptions(
         &self,
         after: Option<SubscriptionId>,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<Subscription>> {
-        let op = Operation::new("unattached_subscriptions", "subscriptions");
-        self.run(op, async move {
-            let after = after.map(|id| id.to_string()).unwrap_or_default();
-            self.read_intact(UNATTACHED, &[&after, &limit]).await
-        })
+    ) -> StoreResult<Vec<Subscription>> {
+        let after = after.map(|id| id.to_string()).unwrap_or_default();
+        self.read_intact(UNATTACHED, &[&after, &limit]).await
     }
 
     /// Looks up a subscription with its size.
-    pub fn subscription_with_size<'a>(
-        &'a self,
-        id: &'a SubscriptionId,
-    ) -> StoreFuture<'a, Option<SubscriptionMatch>> {
-        let op = Operation::new("subscription", "subscriptions");
-        self.run(op, async move { self.read_optional(BY_ID, &[id]).await })
+    #[operation("subscriptions", name = "subscription")]
+    pub async fn subscription_with_size(
+        &self,
+        id: &SubscriptionId,
+    ) -> StoreResult<Option<SubscriptionMatch>> {
+        self.read_optional(BY_ID, &[id]).await
     }
 
     /// Whether a subscription's backup is known to have `revision` or a later one.
-    pub fn is_subscription_backed_up<'a>(
-        &'a self,
-        id: &'a SubscriptionId,
+    #[operation("subscriptions")]
+    pub async fn is_subscription_backed_up(
+        &self,
+        id: &SubscriptionId,
         revision: u64,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("is_subscription_backed_up", "subscriptions");
-        self.run(op, async move {
-            let key = RecordKey::subscription(id).to_string();
-            self.read_one(IS_BACKED_UP, &[id, &revision, &key]).await
-        })
+    ) -> StoreResult<bool> {
+        let key = RecordKey::subscription(id).to_string();
+        self.read_one(IS_BACKED_UP, &[id, &revision, &key]).await
     }
 
     /// Records whether the host charges nobody (`is_free`). Returns the time at which the host
     /// began to charge, or 0 if it charges nobody or has always charged. Times are in seconds
     /// since 1970.
-    pub fn record_billing_mode(&self, is_free: bool, now: u64) -> StoreFuture<'_, u64> {
-        let op = Operation::new("record_billing_mode", "subscriptions");
-        self.run(op, async move {
-            record_mode(self, "billing_mode", is_free, now).await
-        })
+    #[operation("subscriptions")]
+    pub async fn record_billing_mode(&self, is_free: bool, now: u64) -> StoreResult<u64> {
+        record_mode(self, "billing_mode", is_free, now).await
     }
 
     /// Records whether the free tier is on. Returns when it was turned off, or 0 if it is on or
     /// never was. Times are in seconds since 1970.
-    pub fn record_free_tier(&self, is_enabled: bool, now: u64) -> StoreFuture<'_, u64> {
-        let op = Operation::new("record_free_tier", "subscriptions");
-        self.run(op, async move {
-            record_mode(self, "free_tier", is_enabled, now).await
-        })
+    #[operation("subscriptions")]
+    pub async fn record_free_tier(&self, is_enabled: bool, now: u64) -> StoreResult<u64> {
+        record_mode(self, "free_tier", is_enabled, now).await
     }
 
     /// Whether [`Store::record_free_tier`] last recorded that the free tier is on.
-    pub fn has_free_tier(&self) -> StoreFuture<'_, bool> {
-        let op = Operation::new("has_free_tier", "subscriptions");
-        self.run(op, async move {
-            let sql = "SELECT value FROM host_properties WHERE name = 'free_tier'";
-            let stored: Vec<String> = self.read_all(sql, &[]).await?;
-            Ok(stored == ["free"])
-        })
+    #[operation("subscriptions")]
+    pub async fn has_free_tier(&self) -> StoreResult<bool> {
+        let sql = "SELECT value FROM host_properties WHERE name = 'free_tier'";
+        let stored: Vec<String> = self.read_all(sql, &[]).await?;
+        Ok(stored == ["free"])
     }
 
     /// Returns the database's time, in seconds since 1970.
-    pub fn database_clock(&self) -> StoreFuture<'_, u64> {
-        let op = Operation::new("database_clock", "maintenance");
-        self.run(op, self.now())
+    #[operation("maintenance")]
+    pub async fn database_clock(&self) -> StoreResult<u64> {
+        self.now().await
     }
 }
 

@@ -6,9 +6,9 @@ use minca_hosting::wallet::{Hash, Receiver, TokenTransfer};
 use minca_record::content_id::ContentId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use store_macros::operation;
 
-use crate::error::{StoreFuture, StoreResult, corrupt};
-use crate::middleware::Operation;
+use crate::error::{StoreResult, corrupt};
 use crate::model::{
     BackupState, ChainRead, CloseInvoice, RecordKey, Rescan, ScanCursor, ScanFailure,
     WalletCategory, WalletContent, WalletRecord,
@@ -54,180 +54,164 @@ const OLDEST_INVOICES: &str = "SELECT id, invoiced_at FROM wallet_records
 impl Store {
     /// Inserts the first of `candidates` whose key has no record, and queues its backup. Returns
     /// the new record, or `None` if all keys are taken.
-    pub fn insert_wallet_record<'a>(
-        &'a self,
-        candidates: &'a [WalletContent],
-    ) -> StoreFuture<'a, Option<WalletRecord>> {
-        self.run(operation("insert_wallet_record"), async move {
-            let mut tx = self.begin_hosting().await?;
-            for &content in candidates {
-                let key = RecordKey::wallet(&content.key().id());
-                let deleted = records::deleted_revision(&mut tx, &key).await?;
-                let revision = deleted.map_or(0, |revision| revision + 1);
-                let record = WalletRecord { revision, content };
-                if write(&mut tx, &record, None, BackupState::NeedsBackup).await? {
-                    tx.commit().await?;
-                    return Ok(Some(record));
-                }
+    #[operation("subscriptions")]
+    pub async fn insert_wallet_record(
+        &self,
+        candidates: &[WalletContent],
+    ) -> StoreResult<Option<WalletRecord>> {
+        let mut tx = self.begin_hosting().await?;
+        for &content in candidates {
+            let key = RecordKey::wallet(&content.key().id());
+            let deleted = records::deleted_revision(&mut tx, &key).await?;
+            let revision = deleted.map_or(0, |revision| revision + 1);
+            let record = WalletRecord { revision, content };
+            if write(&mut tx, &record, None, BackupState::NeedsBackup).await? {
+                tx.commit().await?;
+                return Ok(Some(record));
             }
-            tx.roll_back().await?;
-            Ok(None)
-        })
+        }
+        tx.roll_back().await?;
+        Ok(None)
     }
 
     /// Stores `record` if the row has the revision `replaces`. If `replaces` is `None`, there must
     /// be no row. Returns whether the record was stored.
-    pub fn write_wallet_record<'a>(
-        &'a self,
-        record: &'a WalletRecord,
+    #[operation("subscriptions")]
+    pub async fn write_wallet_record(
+        &self,
+        record: &WalletRecord,
         replaces: Option<u64>,
         backup: BackupState,
-    ) -> StoreFuture<'a, bool> {
-        self.run(operation("write_wallet_record"), async move {
-            let mut tx = self.begin_hosting().await?;
-            let is_written = write(&mut tx, record, replaces, backup).await?;
-            tx.commit().await?;
-            Ok(is_written)
-        })
+    ) -> StoreResult<bool> {
+        let mut tx = self.begin_hosting().await?;
+        let is_written = write(&mut tx, record, replaces, backup).await?;
+        tx.commit().await?;
+        Ok(is_written)
     }
 
     /// Returns the record with this [id](crate::WalletKey::id), or `None` if there is none.
-    pub fn wallet_record<'a>(&'a self, id: &'a ContentId) -> StoreFuture<'a, Option<WalletRecord>> {
-        self.run(operation("wallet_record"), async move {
-            let sql = "SELECT id, revision, content FROM wallet_records WHERE id = $1";
-            self.read_optional(sql, &[id]).await
-        })
+    #[operation("subscriptions")]
+    pub async fn wallet_record(&self, id: &ContentId) -> StoreResult<Option<WalletRecord>> {
+        let sql = "SELECT id, revision, content FROM wallet_records WHERE id = $1";
+        self.read_optional(sql, &[id]).await
     }
 
     /// Returns a record's revision, even if its content is damaged.
-    pub fn wallet_record_revision<'a>(&'a self, id: &'a ContentId) -> StoreFuture<'a, Option<u64>> {
-        self.run(operation("wallet_record_revision"), async move {
-            let sql = "SELECT revision FROM wallet_records WHERE id = $1";
-            self.read_optional(sql, &[id]).await
-        })
+    #[operation("subscriptions")]
+    pub async fn wallet_record_revision(&self, id: &ContentId) -> StoreResult<Option<u64>> {
+        let sql = "SELECT revision FROM wallet_records WHERE id = $1";
+        self.read_optional(sql, &[id]).await
     }
 
     /// Returns at most `limit` records of `category` that follow `after`, from the largest amount
     /// to the smallest. In this order, tiny transfers cannot hide a payment.
-    pub fn wallet_records<'a>(
-        &'a self,
+    #[operation("subscriptions")]
+    pub async fn wallet_records(
+        &self,
         category: WalletCategory,
-        after: Option<&'a WalletRecord>,
+        after: Option<&WalletRecord>,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<WalletRecord>> {
-        self.run(operation("wallet_records"), async move {
-            let amount = after.map_or(i64::MAX, |record| record.content.amount().micros());
-            let id = after.map_or([0xff; 32], |record| *record.content.key().id().digest());
-            self.read_all(PAGE, &[&category.name(), &amount, &id, &limit])
-                .await
-        })
+    ) -> StoreResult<Vec<WalletRecord>> {
+        let amount = after.map_or(i64::MAX, |record| record.content.amount().micros());
+        let id = after.map_or([0xff; 32], |record| *record.content.key().id().digest());
+        self.read_all(PAGE, &[&category.name(), &amount, &id, &limit])
+            .await
     }
 
     /// Counts the unmatched transfers of at least `minimum`.
-    pub fn count_unmatched_transfers(&self, minimum: Money) -> StoreFuture<'_, u64> {
-        self.run(operation("count_unmatched_transfers"), async move {
-            let sql = "SELECT count(*) FROM wallet_records WHERE category = $1 AND amount >= $2";
-            self.read_one(sql, &[&WalletCategory::Unmatched.name(), &minimum.micros()])
-                .await
-        })
+    #[operation("subscriptions")]
+    pub async fn count_unmatched_transfers(&self, minimum: Money) -> StoreResult<u64> {
+        let sql = "SELECT count(*) FROM wallet_records WHERE category = $1 AND amount >= $2";
+        self.read_one(sql, &[&WalletCategory::Unmatched.name(), &minimum.micros()])
+            .await
     }
 
     /// Returns the recorded transfers of one transaction, in no order.
-    pub fn transfers_in<'a>(&'a self, transaction: &'a Hash) -> StoreFuture<'a, Vec<WalletRecord>> {
-        self.run(operation("transfers_in"), async move {
-            let sql =
-                "SELECT id, revision, content FROM wallet_records WHERE transaction_hash = $1";
-            self.read_all(sql, &[&transaction.0]).await
-        })
+    #[operation("subscriptions")]
+    pub async fn transfers_in(&self, transaction: &Hash) -> StoreResult<Vec<WalletRecord>> {
+        let sql = "SELECT id, revision, content FROM wallet_records WHERE transaction_hash = $1";
+        self.read_all(sql, &[&transaction.0]).await
     }
 
     /// Returns at most `limit` of a subscription's intact invoices that were created at or after
     /// `since`, from the amount `minimum` upwards.
-    pub fn invoices_of<'a>(
-        &'a self,
-        id: &'a SubscriptionId,
+    #[operation("subscriptions")]
+    pub async fn invoices_of(
+        &self,
+        id: &SubscriptionId,
         minimum: Money,
         since: u64,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<WalletRecord>> {
-        self.run(operation("invoices_of"), async move {
-            self.read_intact(INVOICES_OF, &[id, &minimum.micros(), &since, &limit])
-                .await
-        })
+    ) -> StoreResult<Vec<WalletRecord>> {
+        self.read_intact(INVOICES_OF, &[id, &minimum.micros(), &since, &limit])
+            .await
     }
 
     /// Returns the payees of the invoices for `receiver` that were created at or after `since`.
-    pub fn invoiced_subscriptions<'a>(
-        &'a self,
-        receiver: &'a Receiver,
+    #[operation("subscriptions")]
+    pub async fn invoiced_subscriptions(
+        &self,
+        receiver: &Receiver,
         since: u64,
-    ) -> StoreFuture<'a, Vec<SubscriptionId>> {
-        self.run(operation("invoiced_subscriptions"), async move {
-            self.read_all(INVOICED_SUBSCRIPTIONS, &[&receiver.to_string(), &since])
-                .await
-        })
+    ) -> StoreResult<Vec<SubscriptionId>> {
+        self.read_all(INVOICED_SUBSCRIPTIONS, &[&receiver.to_string(), &since])
+            .await
     }
 
     /// Returns at most `limit` invoices that precede `transfer` and have from half to twice its
     /// amount, the likeliest first. The transfer may be their payment, which arrived late, rounded
     /// or without an exchange's fee. A stranger may have obtained a later invoice after seeing the
     /// transfer.
-    pub fn close_invoices<'a>(
-        &'a self,
-        transfer: &'a TokenTransfer,
+    #[operation("subscriptions")]
+    pub async fn close_invoices(
+        &self,
+        transfer: &TokenTransfer,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<CloseInvoice>> {
-        self.run(operation("close_invoices"), async move {
-            let amount = transfer.amount.micros();
-            let params: Params = &[
-                &transfer.receiver.to_string(),
-                &transfer.block_time,
-                &(amount / 2),
-                &amount.saturating_mul(2),
-                &amount,
-                &limit,
-            ];
-            self.read_all(CLOSE_INVOICES, params).await
-        })
+    ) -> StoreResult<Vec<CloseInvoice>> {
+        let amount = transfer.amount.micros();
+        let params: Params = &[
+            &transfer.receiver.to_string(),
+            &transfer.block_time,
+            &(amount / 2),
+            &amount.saturating_mul(2),
+            &amount,
+            &limit,
+        ];
+        self.read_all(CLOSE_INVOICES, params).await
     }
 
     /// Returns when the oldest stored invoice for `receiver` was created, or `None` if it has no
     /// invoice.
-    pub fn oldest_invoice_time<'a>(
-        &'a self,
-        receiver: &'a Receiver,
-    ) -> StoreFuture<'a, Option<u64>> {
-        self.run(operation("oldest_invoice_time"), async move {
-            let params: Params = &[&receiver.to_string(), &i64::MAX, &1_usize];
-            let oldest: Option<(ContentId, u64)> =
-                self.read_optional(OLDEST_INVOICES, params).await?;
-            Ok(oldest.map(|(_, time)| time))
-        })
+    #[operation("subscriptions")]
+    pub async fn oldest_invoice_time(&self, receiver: &Receiver) -> StoreResult<Option<u64>> {
+        let params: Params = &[&receiver.to_string(), &i64::MAX, &1_usize];
+        let oldest: Option<(ContentId, u64)> = self.read_optional(OLDEST_INVOICES, params).await?;
+        Ok(oldest.map(|(_, time)| time))
     }
 
     /// Deletes up to `limit` invoices for `receiver` that were created before `before`, which frees
     /// their amounts. Queues the deletion of their backups.
-    pub fn delete_invoices<'a>(
-        &'a self,
-        receiver: &'a Receiver,
+    #[operation("subscriptions")]
+    pub async fn delete_invoices(
+        &self,
+        receiver: &Receiver,
         before: u64,
         limit: usize,
-    ) -> StoreFuture<'a, ()> {
-        self.run(operation("delete_invoices"), async move {
-            let params: Params = &[&receiver.to_string(), &before, &limit];
-            let ids: Vec<ContentId> = self.read_all(OLDEST_INVOICES, params).await?;
-            if ids.is_empty() {
-                return Ok(());
+    ) -> StoreResult<()> {
+        let params: Params = &[&receiver.to_string(), &before, &limit];
+        let ids: Vec<ContentId> = self.read_all(OLDEST_INVOICES, params).await?;
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let mut tx = self.begin_hosting().await?;
+        for id in &ids {
+            let sql =
+                "DELETE FROM wallet_records WHERE id = $1 AND invoiced_at < $2 RETURNING revision";
+            if let Some(revision) = tx.fetch_optional(sql, &[id, &before]).await? {
+                records::queue_deletion(&mut tx, &RecordKey::wallet(id), revision).await?;
             }
-            let mut tx = self.begin_hosting().await?;
-            for id in &ids {
-                let sql = "DELETE FROM wallet_records WHERE id = $1 AND invoiced_at < $2 RETURNING revision";
-                if let Some(revision) = tx.fetch_optional(sql, &[id, &before]).await? {
-                    records::queue_deletion(&mut tx, &RecordKey::wallet(id), revision).await?;
-                }
-            }
-            tx.commit().await
-        })
+        }
+        tx.commit().await
     }
 
     /// Whether the leader's last check found that its node has another chain or token than
@@ -366,10 +350,6 @@ fn failure_property(read: ChainRead) -> &'static str {
         ChainRead::First => "scan_failure",
         ChainRead::Second => "second_read_failure",
     }
-}
-
-fn operation(name: &'static str) -> Operation {
-    Operation::new(name, "subscriptions")
 }
 
 impl FromRow for WalletRecord {

@@ -1,9 +1,9 @@
 //! The accounts that have asked to use a private host, and await an operator's approval.
 
 use minca_record::did::Did;
+use store_macros::operation;
 
-use crate::error::StoreFuture;
-use crate::middleware::Operation;
+use crate::error::StoreResult;
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::param::Params;
@@ -39,50 +39,43 @@ const TRIM: [&str; 2] = [
 impl Store {
     /// Lists an account as pending, or renews its request. `source` identifies the client's
     /// network.
-    pub fn add_pending_account<'a>(
-        &'a self,
-        account: &'a Did,
-        source: &'a str,
+    #[operation("subscriptions")]
+    pub async fn add_pending_account(
+        &self,
+        account: &Did,
+        source: &str,
         now: u64,
-    ) -> StoreFuture<'a, ()> {
-        self.run(operation("add_pending_account"), async move {
-            let params: Params = &[
-                account,
-                &source,
-                &now,
-                &MAX_PENDING_PER_SOURCE,
-                &MAX_PENDING,
-                &PENDING_SECONDS,
-            ];
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            for sql in [UPSERT].into_iter().chain(TRIM) {
-                tx.execute(sql, params).await?;
-            }
-            tx.commit().await
-        })
+    ) -> StoreResult<()> {
+        let params: Params = &[
+            account,
+            &source,
+            &now,
+            &MAX_PENDING_PER_SOURCE,
+            &MAX_PENDING,
+            &PENDING_SECONDS,
+        ];
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        for sql in [UPSERT].into_iter().chain(TRIM) {
+            tx.execute(sql, params).await?;
+        }
+        tx.commit().await
     }
 
     /// Returns the accounts that have asked for an operator's approval within the 30 days before
     /// `now`, each with the time of its last request, newest first. Times are in seconds
     /// since 1970.
-    pub fn pending_accounts(&self, now: u64) -> StoreFuture<'_, Vec<(Did, u64)>> {
-        self.run(operation("pending_accounts"), async move {
-            let sql = "SELECT account, requested_at FROM pending_accounts WHERE requested_at >= $1
-                ORDER BY requested_at DESC, account";
-            self.read_all(sql, &[&now.saturating_sub(PENDING_SECONDS)])
-                .await
-        })
+    #[operation("subscriptions")]
+    pub async fn pending_accounts(&self, now: u64) -> StoreResult<Vec<(Did, u64)>> {
+        let sql = "SELECT account, requested_at FROM pending_accounts WHERE requested_at >= $1
+            ORDER BY requested_at DESC, account";
+        self.read_all(sql, &[&now.saturating_sub(PENDING_SECONDS)])
+            .await
     }
 
     /// Removes an account's request. Returns false if it had none.
-    pub fn remove_pending_account<'a>(&'a self, account: &'a Did) -> StoreFuture<'a, bool> {
-        self.run(operation("remove_pending_account"), async move {
-            let sql = "DELETE FROM pending_accounts WHERE account = $1";
-            Ok(self.write(sql, &[account]).await? > 0)
-        })
+    #[operation("subscriptions")]
+    pub async fn remove_pending_account(&self, account: &Did) -> StoreResult<bool> {
+        let sql = "DELETE FROM pending_accounts WHERE account = $1";
+        Ok(self.write(sql, &[account]).await? > 0)
     }
-}
-
-fn operation(name: &'static str) -> Operation {
-    Operation::new(name, "subscriptions")
 }

@@ -1,7 +1,8 @@
 //! The log of operator calls.
 
-use crate::error::{StoreFuture, StoreResult};
-use crate::middleware::Operation;
+use store_macros::operation;
+
+use crate::error::StoreResult;
 use crate::model::{
     AUDIT_RETENTION_SECONDS, AuditEntry, AuditedCall, CallOutcome, RecordKey, RecordKind,
 };
@@ -57,106 +58,90 @@ pub(crate) const PAGE: &str =
 impl Store {
     /// Records a call before it is executed and returns the entry's number. Also deletes a few
     /// entries that predate the call by more than `AUDIT_RETENTION_SECONDS`.
-    pub fn begin_audit_entry<'a>(&'a self, call: &'a AuditedCall) -> StoreFuture<'a, u64> {
-        let op = Operation::new("begin_audit_entry", "audit");
-        self.run(op, async move {
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            let params: Params = &[
-                &call.at,
-                &call.actor,
-                &call.call,
-                &call.subject,
-                &call.detail,
-            ];
-            let number = loop {
-                if let Some(number) = tx.fetch_optional(INSERT, params).await? {
-                    break number;
-                }
-            };
-            records::queue_backup(&mut tx, &key(number), 0, None).await?;
-            let params: Params = &[&call.at, &AUDIT_RETENTION_SECONDS, &EXPIRED_PER_INSERT];
-            let expired: Vec<u64> = tx.fetch_all(DELETE_EXPIRED, params).await?;
-            for number in &expired {
-                records::queue_deletion(&mut tx, &key(*number), FINAL_REVISION).await?;
+    #[operation("audit")]
+    pub async fn begin_audit_entry(&self, call: &AuditedCall) -> StoreResult<u64> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        let params: Params = &[
+            &call.at,
+            &call.actor,
+            &call.call,
+            &call.subject,
+            &call.detail,
+        ];
+        let number = loop {
+            if let Some(number) = tx.fetch_optional(INSERT, params).await? {
+                break number;
             }
-            tx.commit().await?;
-            let count = expired.len();
-            if count > 0 {
-                tracing::info!(kind = "audit_entry", count, "deleted");
-            }
-            Ok(number)
-        })
+        };
+        records::queue_backup(&mut tx, &key(number), 0, None).await?;
+        let params: Params = &[&call.at, &AUDIT_RETENTION_SECONDS, &EXPIRED_PER_INSERT];
+        let expired: Vec<u64> = tx.fetch_all(DELETE_EXPIRED, params).await?;
+        for number in &expired {
+            records::queue_deletion(&mut tx, &key(*number), FINAL_REVISION).await?;
+        }
+        tx.commit().await?;
+        let count = expired.len();
+        if count > 0 {
+            tracing::info!(kind = "audit_entry", count, "deleted");
+        }
+        Ok(number)
     }
 
     /// Records the outcome of a call. Only the first outcome is stored.
-    pub fn finish_audit_entry<'a>(
-        &'a self,
-        number: u64,
-        outcome: &'a CallOutcome,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("finish_audit_entry", "audit");
-        self.run(op, async move {
-            let params: Params = &[&number, &outcome.at, &outcome.error];
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            if tx.execute(FINISH, params).await? > 0 {
-                records::queue_backup(&mut tx, &key(number), FINAL_REVISION, Some(0)).await?;
-            }
-            tx.commit().await
-        })
+    #[operation("audit")]
+    pub async fn finish_audit_entry(&self, number: u64, outcome: &CallOutcome) -> StoreResult<()> {
+        let params: Params = &[&number, &outcome.at, &outcome.error];
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        if tx.execute(FINISH, params).await? > 0 {
+            records::queue_backup(&mut tx, &key(number), FINAL_REVISION, Some(0)).await?;
+        }
+        tx.commit().await
     }
 
     /// Stores an entry from the bucket.
-    pub fn restore_audit_entry<'a>(&'a self, entry: &'a AuditEntry) -> StoreFuture<'a, ()> {
-        let op = Operation::new("restore_audit_entry", "audit");
-        self.run(op, async move {
-            let call = &entry.call;
-            let outcome = entry.outcome.as_ref();
-            let params: Params = &[
-                &entry.number,
-                &call.at,
-                &call.actor,
-                &call.call,
-                &call.subject,
-                &call.detail,
-                &outcome.map(|outcome| outcome.at),
-                &outcome.and_then(|outcome| outcome.error.as_ref()),
-            ];
-            self.write(RESTORE, params).await.map(drop)
-        })
+    #[operation("audit")]
+    pub async fn restore_audit_entry(&self, entry: &AuditEntry) -> StoreResult<()> {
+        let call = &entry.call;
+        let outcome = entry.outcome.as_ref();
+        let params: Params = &[
+            &entry.number,
+            &call.at,
+            &call.actor,
+            &call.call,
+            &call.subject,
+            &call.detail,
+            &outcome.map(|outcome| outcome.at),
+            &outcome.and_then(|outcome| outcome.error.as_ref()),
+        ];
+        self.write(RESTORE, params).await.map(drop)
     }
 
     /// Deletes an entry whose backup was deleted because it had expired.
-    pub fn remove_audit_entry(&self, number: u64) -> StoreFuture<'_, ()> {
-        let op = Operation::new("remove_audit_entry", "audit");
-        self.run(op, async move {
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            records::queue_deletion(&mut tx, &key(number), FINAL_REVISION).await?;
-            let sql = "DELETE FROM audit_log WHERE number = $1";
-            tx.execute_and_commit(sql, &[&number]).await.map(drop)
-        })
+    #[operation("audit")]
+    pub async fn remove_audit_entry(&self, number: u64) -> StoreResult<()> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        records::queue_deletion(&mut tx, &key(number), FINAL_REVISION).await?;
+        let sql = "DELETE FROM audit_log WHERE number = $1";
+        tx.execute_and_commit(sql, &[&number]).await.map(drop)
     }
 
     /// Returns the entry with this number, or `None` if there is none.
-    pub fn audit_entry(&self, number: u64) -> StoreFuture<'_, Option<AuditEntry>> {
-        let op = Operation::new("audit_entry", "audit");
-        self.run(op, async move {
-            let sql = "SELECT number, started_at, call, subject, detail, ended_at, error, actor
-                FROM audit_log WHERE number = $1";
-            self.read_optional(sql, &[&number]).await
-        })
+    #[operation("audit")]
+    pub async fn audit_entry(&self, number: u64) -> StoreResult<Option<AuditEntry>> {
+        let sql = "SELECT number, started_at, call, subject, detail, ended_at, error, actor
+            FROM audit_log WHERE number = $1";
+        self.read_optional(sql, &[&number]).await
     }
 
     /// Returns at most `limit` entries with numbers below `before`, newest first.
-    pub fn audit_entries(
+    #[operation("audit")]
+    pub async fn audit_entries(
         &self,
         before: Option<u64>,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<AuditEntry>> {
-        let op = Operation::new("audit_entries", "audit");
-        self.run(op, async move {
-            let before = before.unwrap_or(u64::MAX);
-            self.read_all(PAGE, &[&before, &limit]).await
-        })
+    ) -> StoreResult<Vec<AuditEntry>> {
+        let before = before.unwrap_or(u64::MAX);
+        self.read_all(PAGE, &[&before, &limit]).await
     }
 }
 

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use serde_json::Value;
+use store_macros::operation;
 
 use super::erasure;
 use crate::error::{StoreFuture, StoreResult, corrupt};
@@ -100,29 +101,28 @@ impl Store {
 
     /// Like [`Store::decide`], and stores `note` with the decision. A decision that is in force
     /// with another note is replaced.
-    pub fn decide_with_note<'a>(
-        &'a self,
-        content: &'a DecisionContent,
-        note: Option<&'a str>,
-        by: &'a str,
+    #[operation("subscriptions", name = "decide")]
+    pub async fn decide_with_note(
+        &self,
+        content: &DecisionContent,
+        note: Option<&str>,
+        by: &str,
         at: u64,
-    ) -> StoreFuture<'a, bool> {
-        self.run(operation("decide"), async move {
-            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
-            let current = tx
-                .fetch_optional::<Row>(BY_ID, &[&content.key().id()])
-                .await?;
-            let current = current.and_then(|row| Decision::from_row(row).ok());
-            if current.is_some_and(|current| {
-                current.content == *content && current.note.as_deref() == note
-            }) {
-                tx.roll_back().await?;
-                return Ok(false);
-            }
-            make(&mut tx, content.clone(), note, by, at).await?;
-            tx.commit().await?;
-            Ok(true)
-        })
+    ) -> StoreResult<bool> {
+        let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+        let current = tx
+            .fetch_optional::<Row>(BY_ID, &[&content.key().id()])
+            .await?;
+        let current = current.and_then(|row| Decision::from_row(row).ok());
+        if current
+            .is_some_and(|current| current.content == *content && current.note.as_deref() == note)
+        {
+            tx.roll_back().await?;
+            return Ok(false);
+        }
+        make(&mut tx, content.clone(), note, by, at).await?;
+        tx.commit().await?;
+        Ok(true)
     }
 
     /// Ends a decision, and queues the deletion of its backup. Returns false if it was not in
@@ -133,17 +133,16 @@ impl Store {
 
     /// Like [`Store::withdraw`], but keeps the decision in force if its revision is higher than
     /// `tombstone`, the revision of a tombstone that was found in the bucket.
-    pub fn withdraw_up_to<'a>(
-        &'a self,
-        content: &'a DecisionContent,
+    #[operation("subscriptions", name = "withdraw")]
+    pub async fn withdraw_up_to(
+        &self,
+        content: &DecisionContent,
         tombstone: Option<u64>,
-    ) -> StoreFuture<'a, bool> {
-        self.run(operation("withdraw"), async move {
-            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
-            let is_withdrawn = withdraw(&mut tx, content, tombstone).await?;
-            tx.commit().await?;
-            Ok(is_withdrawn)
-        })
+    ) -> StoreResult<bool> {
+        let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+        let is_withdrawn = withdraw(&mut tx, content, tombstone).await?;
+        tx.commit().await?;
+        Ok(is_withdrawn)
     }
 
     /// Starts a suspension that has no reason and no author, or ends any suspension of `target`.
@@ -164,36 +163,31 @@ impl Store {
     /// Puts a decision from the bucket in force, unless this database has replaced or withdrawn it.
     /// `delete_at` (seconds since 1970) matters only for an erasure: the spaces that the erased
     /// subscriptions referenced, but that are not erased themselves, are retained until then.
-    pub fn restore_decision<'a>(
-        &'a self,
-        decision: &'a Decision,
-        delete_at: u64,
-    ) -> StoreFuture<'a, ()> {
-        self.run(operation("restore_decision"), async move {
-            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
-            let key = decision.content.key();
-            let stored: Option<u64> = tx.fetch_optional(REVISION, &[&key.id()]).await?;
-            let deleted = records::deleted_revision(&mut tx, &RecordKey::decision(&key)).await?;
-            if stored <= Some(decision.revision) && deleted < Some(decision.revision) {
-                put_in_force(&mut tx, decision, delete_at).await?;
-            }
-            tx.commit().await
-        })
+    #[operation("subscriptions")]
+    pub async fn restore_decision(&self, decision: &Decision, delete_at: u64) -> StoreResult<()> {
+        let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+        let key = decision.content.key();
+        let stored: Option<u64> = tx.fetch_optional(REVISION, &[&key.id()]).await?;
+        let deleted = records::deleted_revision(&mut tx, &RecordKey::decision(&key)).await?;
+        if stored <= Some(decision.revision) && deleted < Some(decision.revision) {
+            put_in_force(&mut tx, decision, delete_at).await?;
+        }
+        tx.commit().await
     }
 
     /// Returns the decision whose [`DecisionKey::id`] is `id`.
     ///
     /// # Errors
     /// [`StoreError::Corrupt`](crate::StoreError::Corrupt) if the row contradicts itself.
-    pub fn decision<'a>(&'a self, id: &'a ContentId) -> StoreFuture<'a, Option<Decision>> {
-        let read = async move { self.read_optional(BY_ID, &[id]).await };
-        self.run(operation("decision"), read)
+    #[operation("subscriptions")]
+    pub async fn decision(&self, id: &ContentId) -> StoreResult<Option<Decision>> {
+        self.read_optional(BY_ID, &[id]).await
     }
 
     /// Returns a decision's revision, which can be read even if the rest of its row is damaged.
-    pub fn decision_revision<'a>(&'a self, id: &'a ContentId) -> StoreFuture<'a, Option<u64>> {
-        let read = async move { self.read_optional(REVISION, &[id]).await };
-        self.run(operation("decision_revision"), read)
+    #[operation("subscriptions")]
+    pub async fn decision_revision(&self, id: &ContentId) -> StoreResult<Option<u64>> {
+        self.read_optional(REVISION, &[id]).await
     }
 
     /// Whether a decision with this key is in force.
@@ -244,32 +238,28 @@ impl Store {
     }
 
     /// Returns the names of the kinds of decision that are stored, but that only a later build knows.
-    pub fn unknown_decision_kinds(&self) -> StoreFuture<'_, Vec<String>> {
-        self.run(operation("unknown_decision_kinds"), async move {
-            let last = DecisionKey::LAST_KIND;
-            let found: Vec<Decision> = self.read_intact(LATER_KINDS, &[&last]).await?;
-            let names = found.iter().filter_map(|decision| match &decision.content {
-                // Serde writes a variant as an object with one member, or else as a string.
-                DecisionContent::Unknown(_, Value::Object(content)) => {
-                    content.keys().next().cloned()
-                }
-                DecisionContent::Unknown(_, content) => content.as_str().map(str::to_owned),
-                _ => None,
-            });
-            Ok(names.collect())
-        })
+    #[operation("subscriptions")]
+    pub async fn unknown_decision_kinds(&self) -> StoreResult<Vec<String>> {
+        let last = DecisionKey::LAST_KIND;
+        let found: Vec<Decision> = self.read_intact(LATER_KINDS, &[&last]).await?;
+        let names = found.iter().filter_map(|decision| match &decision.content {
+            // Serde writes a variant as an object with one member, or else as a string.
+            DecisionContent::Unknown(_, Value::Object(content)) => content.keys().next().cloned(),
+            DecisionContent::Unknown(_, content) => content.as_str().map(str::to_owned),
+            _ => None,
+        });
+        Ok(names.collect())
     }
 
-    fn decisions(
+    #[operation("subscriptions")]
+    async fn decisions(
         &self,
         after: DecisionKey,
         last_kind: i64,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<Decision>> {
-        self.run(operation("decisions"), async move {
-            self.read_intact(PAGE, &[&after.kind, &after.name, &last_kind, &limit])
-                .await
-        })
+    ) -> StoreResult<Vec<Decision>> {
+        self.read_intact(PAGE, &[&after.kind, &after.name, &last_kind, &limit])
+            .await
     }
 
     /// Updates the suspension and admission flags of each subscription whose flags differ from the
@@ -277,14 +267,18 @@ impl Store {
     /// older or newer than a decision's backup.
     pub async fn apply_decisions(&self, subscriptions: &[Subscription]) -> StoreResult<()> {
         let find = self.find_outdated_flags(subscriptions);
-        for id in self.run(operation("find_outdated_flags"), find).await? {
+        for id in self
+            .run(Operation::new("find_outdated_flags", "subscriptions"), find)
+            .await?
+        {
             let update = async move {
                 let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
                 let current = tx.fetch_all(subscriptions::BY_ID, &[&id]).await?;
                 update_subscribers(&mut tx, current, None).await?;
                 tx.commit().await
             };
-            self.run(operation("apply_decisions"), update).await?;
+            self.run(Operation::new("apply_decisions", "subscriptions"), update)
+                .await?;
         }
         Ok(())
     }
@@ -330,15 +324,14 @@ impl Store {
     /// Extends a space's retention period to `until` (seconds since 1970), so that the space is not
     /// deleted earlier even if nothing references it. Does not extend a period that ends later, and
     /// sets none if the space has none.
-    pub fn retain_space<'a>(&'a self, space: &'a ContentId, until: u64) -> StoreFuture<'a, ()> {
-        self.run(operation("retain_space"), async move {
-            let mut tx = self.begin_hosting().await?;
-            let locked = tx.lock_spaces(&[*space]).await?;
-            let sql = "UPDATE spaces SET retain_until = $2 WHERE id = $1 AND retain_until < $2";
-            tx.execute(sql, &[space, &until]).await?;
-            hosting_state::recompute(&mut tx, &[*space], &locked).await?;
-            tx.commit().await
-        })
+    #[operation("subscriptions")]
+    pub async fn retain_space(&self, space: &ContentId, until: u64) -> StoreResult<()> {
+        let mut tx = self.begin_hosting().await?;
+        let locked = tx.lock_spaces(&[*space]).await?;
+        let sql = "UPDATE spaces SET retain_until = $2 WHERE id = $1 AND retain_until < $2";
+        tx.execute(sql, &[space, &until]).await?;
+        hosting_state::recompute(&mut tx, &[*space], &locked).await?;
+        tx.commit().await
     }
 }
 
@@ -536,8 +529,4 @@ impl FromRow for Decision {
                 );
         is_consistent.then_some(decision).ok_or_else(damaged)
     }
-}
-
-pub(super) fn operation(name: &'static str) -> Operation {
-    Operation::new(name, "subscriptions")
 }

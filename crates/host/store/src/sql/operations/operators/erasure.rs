@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
+use store_macros::operation;
 
 use super::decisions;
-use crate::error::{StoreFuture, StoreResult};
-use crate::middleware::Operation;
+use crate::error::StoreResult;
 use crate::model::{
     ChangeKind, DecisionContent, DecisionKey, ErasedRecipient, ErasedSpace, ErasedSubscription,
     Erasure, ErasurePlan, KeepReason, PlannedSpace, RecordKey,
@@ -84,13 +84,12 @@ impl Store {
     /// Returns what [`Store::erase_subscriptions`] would delete and keep now. Changes nothing.
     /// The store does not read access histories, so the caller adds [`KeepReason::NotAMember`] and
     /// [`KeepReason::Retained`].
-    pub fn plan_erasure<'a>(&'a self, ids: &'a [SubscriptionId]) -> StoreFuture<'a, ErasurePlan> {
-        self.run(operation("plan_erasure"), async move {
-            let mut tx = self.begin(TransactionKind::Plain).await?;
-            let plan = plan(&mut tx, ids).await?;
-            tx.roll_back().await?;
-            Ok(plan)
-        })
+    #[operation("subscriptions")]
+    pub async fn plan_erasure(&self, ids: &[SubscriptionId]) -> StoreResult<ErasurePlan> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        let plan = plan(&mut tx, ids).await?;
+        tx.roll_back().await?;
+        Ok(plan)
     }
 
     /// Atomically deletes the subscriptions of the plan `expected` with their reminder addresses,
@@ -99,95 +98,89 @@ impl Store {
     ///
     /// Returns the key of the new decision. Returns `None`, and changes nothing, if the plan is out
     /// of date or a subscription has a monthly payment.
-    pub fn erase_subscriptions<'a>(
-        &'a self,
+    #[operation("subscriptions")]
+    pub async fn erase_subscriptions(
+        &self,
         _permit: DeletionPermit,
-        expected: &'a ErasurePlan,
-        by: &'a str,
+        expected: &ErasurePlan,
+        by: &str,
         at: u64,
-    ) -> StoreFuture<'a, Option<DecisionKey>> {
-        self.run(operation("erase_subscriptions"), async move {
-            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
-            let mut plan = plan(&mut tx, &expected.ids).await?;
-            let kept: BTreeMap<ContentId, KeepReason> = expected
-                .spaces
-                .iter()
-                .filter_map(|planned| Some((planned.space, planned.kept_because?)))
-                .filter(|(_, reason)| {
-                    matches!(reason, KeepReason::NotAMember | KeepReason::Retained)
-                })
-                .collect();
-            for planned in &mut plan.spaces {
-                planned.kept_because = planned.kept_because.or(kept.get(&planned.space).copied());
+    ) -> StoreResult<Option<DecisionKey>> {
+        let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+        let mut plan = plan(&mut tx, &expected.ids).await?;
+        let kept: BTreeMap<ContentId, KeepReason> = expected
+            .spaces
+            .iter()
+            .filter_map(|planned| Some((planned.space, planned.kept_because?)))
+            .filter(|(_, reason)| matches!(reason, KeepReason::NotAMember | KeepReason::Retained))
+            .collect();
+        for planned in &mut plan.spaces {
+            planned.kept_because = planned.kept_because.or(kept.get(&planned.space).copied());
+        }
+
+        let renews = |subscription: &Subscription| !subscription.lifecycle.renewals.is_empty();
+        if plan.fingerprint() != expected.fingerprint() || plan.subscriptions.iter().any(renews) {
+            tx.roll_back().await?;
+            return Ok(None);
+        }
+
+        let spaces: Vec<_> = plan.deleted_spaces().map(|planned| planned.space).collect();
+        let erasure = Erasure {
+            subscriptions: column(&plan.subscriptions, |subscription| ErasedSubscription {
+                id: subscription.id,
+                revision: subscription.revision.saturating_add(REVISION_MARGIN),
+            }),
+            recipients: column(&plan.recipients, |id| ErasedRecipient(*id)),
+            spaces: describe_spaces(&mut tx, &spaces).await?,
+        };
+
+        // Erasing an account's last subscription also ends the account's admission. But a
+        // stranger's subscription can name any account, and erasing that one must not end the
+        // admission. Only the account can write a pass, so consider only the carry spaces that
+        // have one.
+        let mut proven = Vec::new();
+        for carry in plan.subscriptions.iter().flat_map(|erased| &erased.carry) {
+            let sql = "SELECT EXISTS (SELECT 1 FROM passes WHERE carry_space = $1)";
+            if tx.fetch_one::<bool>(sql, &[&carry.space]).await? {
+                proven.push(carry);
             }
+        }
 
-            let renews = |subscription: &Subscription| !subscription.lifecycle.renewals.is_empty();
-            if plan.fingerprint() != expected.fingerprint() || plan.subscriptions.iter().any(renews)
-            {
-                tx.roll_back().await?;
-                return Ok(None);
+        let key = decisions::make(&mut tx, DecisionContent::Erasure(erasure), None, by, at).await?;
+        for carry in proven {
+            let sql = "SELECT EXISTS (SELECT 1 FROM carry_spaces WHERE account = $1)";
+            if !tx.fetch_one::<bool>(sql, &[&carry.account]).await? {
+                let admission = DecisionContent::Admission(carry.account);
+                decisions::withdraw(&mut tx, &admission, None).await?;
             }
+        }
 
-            let spaces: Vec<_> = plan.deleted_spaces().map(|planned| planned.space).collect();
-            let erasure = Erasure {
-                subscriptions: column(&plan.subscriptions, |subscription| ErasedSubscription {
-                    id: subscription.id,
-                    revision: subscription.revision.saturating_add(REVISION_MARGIN),
-                }),
-                recipients: column(&plan.recipients, |id| ErasedRecipient(*id)),
-                spaces: describe_spaces(&mut tx, &spaces).await?,
-            };
-
-            // Erasing an account's last subscription also ends the account's admission. But a
-            // stranger's subscription can name any account, and erasing that one must not end the
-            // admission. Only the account can write a pass, so consider only the carry spaces that
-            // have one.
-            let mut proven = Vec::new();
-            for carry in plan.subscriptions.iter().flat_map(|erased| &erased.carry) {
-                let sql = "SELECT EXISTS (SELECT 1 FROM passes WHERE carry_space = $1)";
-                if tx.fetch_one::<bool>(sql, &[&carry.space]).await? {
-                    proven.push(carry);
-                }
-            }
-
-            let key =
-                decisions::make(&mut tx, DecisionContent::Erasure(erasure), None, by, at).await?;
-            for carry in proven {
-                let sql = "SELECT EXISTS (SELECT 1 FROM carry_spaces WHERE account = $1)";
-                if !tx.fetch_one::<bool>(sql, &[&carry.account]).await? {
-                    let admission = DecisionContent::Admission(carry.account);
-                    decisions::withdraw(&mut tx, &admission, None).await?;
-                }
-            }
-
-            tx.commit().await?;
-            Ok(Some(key))
-        })
+        tx.commit().await?;
+        Ok(Some(key))
     }
 
     /// Starts deleting a space's data, even if the space is still referenced. Returns the key of
     /// the new decision, or `None` if the space has no row. Suspend the space first, or its devices
     /// will upload it again.
-    pub fn erase_space<'a>(
-        &'a self,
-        space: &'a ContentId,
-        by: &'a str,
+    #[operation("subscriptions")]
+    pub async fn erase_space(
+        &self,
+        space: &ContentId,
+        by: &str,
         at: u64,
-    ) -> StoreFuture<'a, Option<DecisionKey>> {
-        self.run(operation("erase_space"), async move {
-            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
-            let erasure = Erasure {
-                spaces: describe_spaces(&mut tx, &[*space]).await?,
-                ..Erasure::default()
-            };
-            let mut key = None;
-            if !erasure.spaces.is_empty() {
-                let content = DecisionContent::Erasure(erasure);
-                key = Some(decisions::make(&mut tx, content, None, by, at).await?);
-            }
-            tx.commit().await?;
-            Ok(key)
-        })
+    ) -> StoreResult<Option<DecisionKey>> {
+        let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+        let erasure = Erasure {
+            spaces: describe_spaces(&mut tx, &[*space]).await?,
+            ..Erasure::default()
+        };
+        let mut key = None;
+        if !erasure.spaces.is_empty() {
+            let content = DecisionContent::Erasure(erasure);
+            key = Some(decisions::make(&mut tx, content, None, by, at).await?);
+        }
+        tx.commit().await?;
+        Ok(key)
     }
 }
 
@@ -333,8 +326,4 @@ impl FromRow for PlannedSpace {
             kept_because,
         })
     }
-}
-
-fn operation(name: &'static str) -> Operation {
-    Operation::new(name, "subscriptions")
 }

@@ -3,8 +3,9 @@
 use minca_hosting::commitments::Commitments;
 use minca_hosting::policy::SharedPolicy;
 
-use super::decisions::{self, operation};
+use super::decisions::{self};
 use crate::error::{StoreError, StoreFuture, StoreResult};
+use crate::middleware::Operation;
 use crate::model::{Decision, DecisionContent, DecisionKey, SignUps};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
@@ -24,24 +25,27 @@ impl Store {
         by: &'a str,
         at: u64,
     ) -> StoreFuture<'a, ()> {
-        self.run(operation("change_sign_ups"), async move {
-            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
-            let id = DecisionKey::sign_ups().id();
-            let row = tx.fetch_optional::<Row>(decisions::BY_ID, &[&id]).await?;
-            let stored = row.map(Decision::from_row).transpose();
-            // A damaged decision is replaced.
-            let before = stored.map(sign_ups_of).ok();
-            let mut after = before.unwrap_or_default();
-            change(&mut after);
+        self.run(
+            Operation::new("change_sign_ups", "subscriptions"),
+            async move {
+                let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+                let id = DecisionKey::sign_ups().id();
+                let row = tx.fetch_optional::<Row>(decisions::BY_ID, &[&id]).await?;
+                let stored = row.map(Decision::from_row).transpose();
+                // A damaged decision is replaced.
+                let before = stored.map(sign_ups_of).ok();
+                let mut after = before.unwrap_or_default();
+                change(&mut after);
 
-            let content = DecisionContent::SignUps(after);
-            if after == SignUps::default() {
-                decisions::withdraw(&mut tx, &content, None).await?;
-            } else if Some(after) != before {
-                decisions::make(&mut tx, content, None, by, at).await?;
-            }
-            tx.commit().await
-        })
+                let content = DecisionContent::SignUps(after);
+                if after == SignUps::default() {
+                    decisions::withdraw(&mut tx, &content, None).await?;
+                } else if Some(after) != before {
+                    decisions::make(&mut tx, content, None, by, at).await?;
+                }
+                tx.commit().await
+            },
+        )
     }
 
     /// Returns the host's commitments, or `None` if it has never charged a subscriber.

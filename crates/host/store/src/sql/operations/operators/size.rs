@@ -1,7 +1,8 @@
 //! Measures the database, so that an operator sees a partition approach Postgres' limit.
 
-use crate::error::StoreFuture;
-use crate::middleware::Operation;
+use store_macros::operation;
+
+use crate::error::StoreResult;
 use crate::model::{DatabaseSize, PartitionSize};
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
@@ -23,15 +24,13 @@ const LARGEST_PARTITION: Sql = Sql::PerDatabase {
 
 impl Store {
     /// Returns the size of the database and of its largest partition. Reads no table's rows.
-    pub fn database_size(&self) -> StoreFuture<'_, DatabaseSize> {
-        let op = Operation::new("database_size", "maintenance");
-        self.run(op, async move {
-            let bytes = self.read_one(DATABASE_BYTES, &[]).await?;
-            let largest: Option<(String, u64)> = self.read_optional(LARGEST_PARTITION, &[]).await?;
-            Ok(DatabaseSize {
-                bytes,
-                largest_partition: largest.map(|(name, bytes)| PartitionSize { name, bytes }),
-            })
+    #[operation("maintenance")]
+    pub async fn database_size(&self) -> StoreResult<DatabaseSize> {
+        let bytes = self.read_one(DATABASE_BYTES, &[]).await?;
+        let largest: Option<(String, u64)> = self.read_optional(LARGEST_PARTITION, &[]).await?;
+        Ok(DatabaseSize {
+            bytes,
+            largest_partition: largest.map(|(name, bytes)| PartitionSize { name, bytes }),
         })
     }
 }

@@ -2,6 +2,7 @@
 
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
+use store_macros::operation;
 
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
@@ -71,31 +72,23 @@ const RECORD_CONNECTIONS: &str = "INSERT INTO last_connections (space, connected
 /// Lookups for support.
 impl Store {
     /// Returns a space's row, or `None` if it is neither hosted nor retained.
-    pub fn space_status<'a>(
-        &'a self,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, Option<SpaceStatus>> {
-        let op = Operation::new("space_status", "lookup").with_kind(Read);
-        self.run(op, async move {
-            self.read_optional(lifecycle::STATUS, &[space]).await
-        })
+    #[operation("lookup", Read)]
+    pub async fn space_status(&self, space: &ContentId) -> StoreResult<Option<SpaceStatus>> {
+        self.read_optional(lifecycle::STATUS, &[space]).await
     }
 
     /// Returns a summary of a space for an operator, such as its size, last activity and pending
     /// work. Returns `None` if the space has no row.
-    pub fn space_facts<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<SpaceFacts>> {
-        let find = async move { self.read_optional(FACTS, &[space]).await };
-        self.run(read("space_facts"), find)
+    #[operation("subscriptions", Read)]
+    pub async fn space_facts(&self, space: &ContentId) -> StoreResult<Option<SpaceFacts>> {
+        self.read_optional(FACTS, &[space]).await
     }
 
     /// Returns the condition of each of `spaces` that has a row, in any order and with one
     /// statement.
-    pub fn space_conditions<'a>(
-        &'a self,
-        spaces: &'a [ContentId],
-    ) -> StoreFuture<'a, Vec<SpaceCondition>> {
-        let find = async move { self.read_all(CONDITIONS, &[&spaces]).await };
-        self.run(read("space_conditions"), find)
+    #[operation("subscriptions", Read)]
+    pub async fn space_conditions(&self, spaces: &[ContentId]) -> StoreResult<Vec<SpaceCondition>> {
+        self.read_all(CONDITIONS, &[&spaces]).await
     }
 
     /// Returns at most `limit` stalled spaces, beginning with the one that has waited longest.
@@ -119,7 +112,7 @@ impl Store {
         since: u64,
         mut visit: impl FnMut(Vec<StalledSpace>) + Send,
     ) -> StoreResult<()> {
-        let op = read("stalled_spaces");
+        let op = Operation::new("stalled_spaces", "subscriptions").with_kind(Read);
         let mut pages = Pages::<i64>::new(self, op, page_end!("waiting", "space"));
         while let Some(rows) = pages.read_next(STALLED, &[&since]).await? {
             visit(row::all(rows)?);
@@ -128,40 +121,34 @@ impl Store {
     }
 
     /// Records that a device has just connected to each of `spaces`, which must be distinct.
-    pub fn record_connections<'a>(&'a self, spaces: &'a [ContentId]) -> StoreFuture<'a, ()> {
-        let op = Operation::new("record_connections", "maintenance");
-        self.run(op, async move {
-            self.write(RECORD_CONNECTIONS, &[&spaces]).await.map(drop)
-        })
+    #[operation("maintenance")]
+    pub async fn record_connections(&self, spaces: &[ContentId]) -> StoreResult<()> {
+        self.write(RECORD_CONNECTIONS, &[&spaces]).await.map(drop)
     }
 
     /// Returns at most `limit` subscriptions that send reminders to one email address.
     /// `address_key` is the keyed hash of that address.
-    pub fn subscriptions_by_address<'a>(
-        &'a self,
-        address_key: &'a ContentId,
+    #[operation("subscriptions", Read)]
+    pub async fn subscriptions_by_address(
+        &self,
+        address_key: &ContentId,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<SubscriptionId>> {
+    ) -> StoreResult<Vec<SubscriptionId>> {
         let sql = "SELECT subscription FROM recipients WHERE address_key = $1 LIMIT $2";
-        let find = async move { self.read_all(sql, &[address_key, &limit]).await };
-        self.run(read("subscriptions_by_address"), find)
+        self.read_all(sql, &[address_key, &limit]).await
     }
 
     /// Returns the ids of at most `limit` subscriptions whose ledgers have an entry with the key
     /// `key`. A ledger outlives its subscription, so the subscriptions may no longer exist.
-    pub fn subscriptions_by_ledger_key<'a>(
-        &'a self,
-        key: &'a str,
+    #[operation("subscriptions", Read)]
+    pub async fn subscriptions_by_ledger_key(
+        &self,
+        key: &str,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<SubscriptionId>> {
+    ) -> StoreResult<Vec<SubscriptionId>> {
         let sql = "SELECT id FROM ledger_entries WHERE key = $1 LIMIT $2";
-        let find = async move { self.read_all(sql, &[&key, &limit]).await };
-        self.run(read("subscriptions_by_ledger_key"), find)
+        self.read_all(sql, &[&key, &limit]).await
     }
-}
-
-fn read(name: &'static str) -> Operation {
-    Operation::new(name, "subscriptions").with_kind(Read)
 }
 
 impl FromRow for SpaceFacts {

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use crate::error::{StoreFuture, StoreResult};
-use crate::middleware::Operation;
+use store_macros::operation;
+
+use crate::error::StoreResult;
 use crate::model::{OldestSnapshot, TransactionAges};
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
@@ -45,17 +46,15 @@ const OLDEST_SNAPSHOT: Sql = Sql::PerDatabase {
 impl Store {
     /// Returns the ages of the oldest snapshot and transaction id, or `None` on SQLite. Reads no
     /// table's rows.
-    pub fn transaction_ages(&self) -> StoreFuture<'_, Option<TransactionAges>> {
-        let op = Operation::new("transaction_ages", "maintenance");
-        self.run(op, async move {
-            let Some(oldest_id) = self.read_optional(OLDEST_ID, &[]).await? else {
-                return Ok(None);
-            };
-            Ok(Some(TransactionAges {
-                oldest_snapshot: self.read_optional(OLDEST_SNAPSHOT, &[]).await?,
-                oldest_id,
-            }))
-        })
+    #[operation("maintenance")]
+    pub async fn transaction_ages(&self) -> StoreResult<Option<TransactionAges>> {
+        let Some(oldest_id) = self.read_optional(OLDEST_ID, &[]).await? else {
+            return Ok(None);
+        };
+        Ok(Some(TransactionAges {
+            oldest_snapshot: self.read_optional(OLDEST_SNAPSHOT, &[]).await?,
+            oldest_id,
+        }))
     }
 }
 

@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
+use store_macros::operation;
 
-use crate::error::{StoreFuture, StoreResult};
+use crate::error::StoreResult;
 use crate::middleware::Operation;
-use crate::middleware::OperationKind::{Backup, Read, Space};
+use crate::middleware::OperationKind::Space;
 use crate::model::{DroppedFile, Lease};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
@@ -126,49 +127,45 @@ enum KeyValue {
 impl Store {
     /// Returns at most `limit` of the space's files that may have objects in the bucket, whether or
     /// not a version references them. The files are ordered by id and size, and follow `after`.
-    pub fn files_to_erase<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
+    #[operation("maintenance", Backup)]
+    pub async fn files_to_erase(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
         after: Option<FileRef>,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<DroppedFile>> {
-        let op = Operation::new("files_to_erase", "maintenance").with_kind(Backup);
-        self.run(op, async move {
-            let Some((mut tx, number)) = self.begin_deletion_step(lease, space).await? else {
-                return Ok(Vec::new());
-            };
-            let (id, size): (&[u8], u64) = match &after {
-                Some(file) => (file.id.as_bytes(), file.size),
-                None => (&[], 0),
-            };
-            let params: Params = &[&number, &id, &size, &limit];
-            let files = tx.fetch_all(FILES_WITH_OBJECTS, params).await?;
-            tx.commit().await?;
-            Ok(files)
-        })
+    ) -> StoreResult<Vec<DroppedFile>> {
+        let Some((mut tx, number)) = self.begin_deletion_step(lease, space).await? else {
+            return Ok(Vec::new());
+        };
+        let (id, size): (&[u8], u64) = match &after {
+            Some(file) => (file.id.as_bytes(), file.size),
+            None => (&[], 0),
+        };
+        let params: Params = &[&number, &id, &size, &limit];
+        let files = tx.fetch_all(FILES_WITH_OBJECTS, params).await?;
+        tx.commit().await?;
+        Ok(files)
     }
 
     /// Deletes the rows of the files from `first` to `last`, in the order of
     /// [`Store::files_to_erase`]. The caller must have deleted their objects.
-    pub fn delete_file_rows<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
+    #[operation("maintenance", Backup)]
+    pub async fn delete_file_rows(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
         first: FileRef,
         last: FileRef,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("delete_file_rows", "maintenance").with_kind(Backup);
-        self.run(op, async move {
-            let Some((mut tx, number)) = self.begin_deletion_step(lease, space).await? else {
-                return Ok(());
-            };
-            let params: Params = &[&number, &first.id, &first.size, &last.id, &last.size];
-            if tx.execute(DELETE_FILE_RANGE, params).await? > 0 {
-                tx.execute(RECORD_PROGRESS, &[&number]).await?;
-            }
-            tx.commit().await
-        })
+    ) -> StoreResult<()> {
+        let Some((mut tx, number)) = self.begin_deletion_step(lease, space).await? else {
+            return Ok(());
+        };
+        let params: Params = &[&number, &first.id, &first.size, &last.id, &last.size];
+        if tx.execute(DELETE_FILE_RANGE, params).await? > 0 {
+            tx.execute(RECORD_PROGRESS, &[&number]).await?;
+        }
+        tx.commit().await
     }
 
     /// Deletes all rows of the space, except its row in `spaces`. Each transaction deletes a few
@@ -185,13 +182,11 @@ impl Store {
 
     /// Returns the longest time for which the deletion of a space has made no progress, or `None`
     /// if no space is being deleted. A deletion that has not started yet counts from its request.
-    pub fn longest_deletion_stall(&self) -> StoreFuture<'_, Option<Duration>> {
-        let op = Operation::new("longest_deletion_stall", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            let stall: Option<i64> = self.read_one(LONGEST_STALL, &[&self.shards()]).await?;
-            // The time is negative if the clock was set back.
-            Ok(stall.map(|millis| Duration::from_millis(millis.try_into().unwrap_or(0))))
-        })
+    #[operation("maintenance", Read)]
+    pub async fn longest_deletion_stall(&self) -> StoreResult<Option<Duration>> {
+        let stall: Option<i64> = self.read_one(LONGEST_STALL, &[&self.shards()]).await?;
+        // The time is negative if the clock was set back.
+        Ok(stall.map(|millis| Duration::from_millis(millis.try_into().unwrap_or(0))))
     }
 
     /// Deletes the rows that follow `cursor` in one transaction, and advances `cursor`.

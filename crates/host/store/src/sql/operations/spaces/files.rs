@@ -6,11 +6,10 @@ use std::ops::Bound;
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileRef};
 use rows::{PendingFile, PendingFiles, part_bytes};
+use store_macros::operation;
 
 use crate::codec;
-use crate::error::{StoreFuture, StoreResult, corrupt};
-use crate::middleware::Operation;
-use crate::middleware::OperationKind::{Backup, Read};
+use crate::error::{StoreResult, corrupt};
 use crate::model::{DroppedFile, FetchingSpace, FileUpload, KeptFile, Lease, Shard, StoredFile};
 use crate::permit::DeletionPermit;
 use crate::sql::Store;
@@ -339,366 +338,332 @@ pub(crate) const UPDATE_SPACE: &str = concat!(
 impl Store {
     /// Returns at most `limit` files to fetch, continuing after `after`. The most recently wanted
     /// file comes first; ties are in descending order of id and size.
-    pub fn files_to_fetch<'a>(
-        &'a self,
-        space: &'a ContentId,
-        after: Option<&'a PendingFile>,
+    #[operation("files", Read)]
+    pub async fn files_to_fetch(
+        &self,
+        space: &ContentId,
+        after: Option<&PendingFile>,
         limit: usize,
-    ) -> StoreFuture<'a, PendingFiles> {
-        let op = Operation::new("files_to_fetch", "files").with_kind(Read);
-        self.run(op, async move {
-            let (since, id, size): (_, &[u8], _) = match after {
-                Some(file) => (
-                    file.wanted_since,
-                    file.file_ref.id.as_bytes(),
-                    file.file_ref.size,
-                ),
-                // The first page needs a cursor that sorts after every file, because the files are
-                // listed in descending order. An id of 33 `0xff` bytes sorts after every real id,
-                // which has 32 bytes.
-                None => (u64::MAX, &[0xff; 33], u64::MAX),
-            };
-            let rows: Vec<Row> = self
-                .read_all(TO_FETCH, &[space, &since, &id, &size, &limit])
-                .await?;
-            let mut pending = PendingFiles::default();
-            for row in rows {
-                pending.stored_bytes = row.get(0)?;
-                if !row.is_null(1)? {
-                    pending.files.push(PendingFile {
-                        file_ref: decode_file_ref(&row, 1)?,
-                        wanted_since: row.get(3)?,
-                        stored_parts: parse_parts(row.get(4)?)?,
-                    });
-                }
+    ) -> StoreResult<PendingFiles> {
+        let (since, id, size): (_, &[u8], _) = match after {
+            Some(file) => (
+                file.wanted_since,
+                file.file_ref.id.as_bytes(),
+                file.file_ref.size,
+            ),
+            // The first page needs a cursor that sorts after every file, because the files are
+            // listed in descending order. An id of 33 `0xff` bytes sorts after every real id,
+            // which has 32 bytes.
+            None => (u64::MAX, &[0xff; 33], u64::MAX),
+        };
+        let rows: Vec<Row> = self
+            .read_all(TO_FETCH, &[space, &since, &id, &size, &limit])
+            .await?;
+        let mut pending = PendingFiles::default();
+        for row in rows {
+            pending.stored_bytes = row.get(0)?;
+            if !row.is_null(1)? {
+                pending.files.push(PendingFile {
+                    file_ref: decode_file_ref(&row, 1)?,
+                    wanted_since: row.get(3)?,
+                    stored_parts: parse_parts(row.get(4)?)?,
+                });
             }
-            Ok(pending)
-        })
+        }
+        Ok(pending)
     }
 
     /// Returns at most `limit` hosted spaces with files to fetch, continuing after `after`. The
     /// space that has waited longest comes first, and spaces that await a restore are omitted.
-    pub fn spaces_with_files_to_fetch(
+    #[operation("maintenance", Read)]
+    pub async fn spaces_with_files_to_fetch(
         &self,
         shard: Shard,
         after: Option<FetchingSpace>,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<FetchingSpace>> {
-        let op = Operation::new("spaces_with_files_to_fetch", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            let (since, number) = after.map_or((-1, 0), |after| after.position);
-            let params: Params = &[&shard, &since, &number, &limit];
-            self.read_all(SPACES_WITH_FILES_TO_FETCH, params).await
-        })
+    ) -> StoreResult<Vec<FetchingSpace>> {
+        let (since, number) = after.map_or((-1, 0), |after| after.position);
+        let params: Params = &[&shard, &since, &number, &limit];
+        self.read_all(SPACES_WITH_FILES_TO_FETCH, params).await
     }
 
     /// Returns at most `limit` versions after `after`, in commit order, whose files are not fetched
     /// because the version did not stand when it was committed.
-    pub fn embargoed_versions<'a>(
-        &'a self,
-        space: &'a ContentId,
-        after: Option<&'a ContentId>,
+    #[operation("files", Read)]
+    pub async fn embargoed_versions(
+        &self,
+        space: &ContentId,
+        after: Option<&ContentId>,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<ContentId>> {
-        let op = Operation::new("embargoed_versions", "files").with_kind(Read);
-        self.run(op, async move {
-            self.read_all(EMBARGOED_VERSIONS, &[space, &after, &limit])
-                .await
-        })
+    ) -> StoreResult<Vec<ContentId>> {
+        self.read_all(EMBARGOED_VERSIONS, &[space, &after, &limit])
+            .await
     }
 
     /// Returns the progress of a file's upload. Returns `None` if none was started or the file is
     /// no longer wanted.
-    pub fn file_upload<'a>(
-        &'a self,
-        space: &'a ContentId,
-        file: &'a FileRef,
-    ) -> StoreFuture<'a, Option<FileUpload>> {
-        let op = Operation::new("file_upload", "files").with_kind(Read);
-        self.run(op, async move {
-            let rows: Vec<Row> = self
-                .read_all(UPLOAD, &[space, &file.id, &file.size])
-                .await?;
-            let Some(first) = rows.first() else {
-                return Ok(None);
-            };
-            let mut upload = FileUpload {
-                writer: first.get(0)?,
-                upload: first.get(1)?,
-                parts: BTreeMap::new(),
-            };
-            for row in &rows {
-                if let Some(index) = row.get(2)? {
-                    upload.parts.insert(index, row.get(3)?);
-                }
+    #[operation("files", Read)]
+    pub async fn file_upload(
+        &self,
+        space: &ContentId,
+        file: &FileRef,
+    ) -> StoreResult<Option<FileUpload>> {
+        let rows: Vec<Row> = self
+            .read_all(UPLOAD, &[space, &file.id, &file.size])
+            .await?;
+        let Some(first) = rows.first() else {
+            return Ok(None);
+        };
+        let mut upload = FileUpload {
+            writer: first.get(0)?,
+            upload: first.get(1)?,
+            parts: BTreeMap::new(),
+        };
+        for row in &rows {
+            if let Some(index) = row.get(2)? {
+                upload.parts.insert(index, row.get(3)?);
             }
-            Ok(Some(upload))
-        })
+        }
+        Ok(Some(upload))
     }
 
     /// Records the start of an upload, replacing any earlier upload, which the caller must have
     /// aborted. The caller must also have verified the size against the id. Returns false, and
     /// changes nothing, if the file is no longer wanted.
-    pub fn begin_file_upload<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-        file: &'a FileRef,
+    #[operation("files", Backup)]
+    pub async fn begin_file_upload(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        file: &FileRef,
         writer: [u8; 16],
-        upload: Option<&'a str>,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("begin_file_upload", "files").with_kind(Backup);
-        self.run(op, async move {
-            // A bucket that is a local folder is usually on the same disk as the database. Start no
-            // upload if that disk is nearly full, so that room remains for backups.
-            self.ensure_room(0).await?;
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let key: Params = &[&number, &file.id, &file.size];
-            let state: Option<UploadState> = tx.fetch_optional(UPLOAD_STATE, key).await?;
-            let Some(state) = state.filter(|state| state.stage == Stage::ToFetch) else {
-                tx.roll_back().await?;
-                return Ok(false);
-            };
-            tx.execute(DELETE_PARTS, key).await?;
-            tx.execute(
-                BEGIN_UPLOAD,
-                &[&number, &file.id, &file.size, &writer, &upload],
-            )
-            .await?;
-            if state.part_bytes > 0 {
-                add_file_bytes(&mut tx, number, -state.part_bytes).await?;
-            }
-            tx.commit().await?;
-            Ok(true)
-        })
+        upload: Option<&str>,
+    ) -> StoreResult<bool> {
+        // A bucket that is a local folder is usually on the same disk as the database. Start no
+        // upload if that disk is nearly full, so that room remains for backups.
+        self.ensure_room(0).await?;
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        let key: Params = &[&number, &file.id, &file.size];
+        let state: Option<UploadState> = tx.fetch_optional(UPLOAD_STATE, key).await?;
+        let Some(state) = state.filter(|state| state.stage == Stage::ToFetch) else {
+            tx.roll_back().await?;
+            return Ok(false);
+        };
+        tx.execute(DELETE_PARTS, key).await?;
+        tx.execute(
+            BEGIN_UPLOAD,
+            &[&number, &file.id, &file.size, &writer, &upload],
+        )
+        .await?;
+        if state.part_bytes > 0 {
+            add_file_bytes(&mut tx, number, -state.part_bytes).await?;
+        }
+        tx.commit().await?;
+        Ok(true)
     }
 
     /// Records an uploaded part, which then counts toward the space's size. Returns false if the
     /// file is no longer wanted or `upload` is not the recorded upload.
-    pub fn record_file_part<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-        file: &'a FileRef,
-        upload: &'a str,
+    #[operation("files", Backup)]
+    pub async fn record_file_part(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        file: &FileRef,
+        upload: &str,
         index: u32,
-        tag: &'a str,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("record_file_part", "files").with_kind(Backup);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let key: Params = &[&number, &file.id, &file.size];
-            let state: Option<UploadState> = tx.fetch_optional(UPLOAD_STATE, key).await?;
-            let is_current = state.is_some_and(|state| {
-                state.stage == Stage::ToFetch && state.upload.as_deref() == Some(upload)
-            });
-            if !is_current {
-                tx.roll_back().await?;
-                return Ok(false);
-            }
-            let part: Params = &[&number, &file.id, &file.size, &index, &tag];
-            if tx.execute(INSERT_PART, part).await? == 0 {
-                tx.execute(UPDATE_PART, part).await?;
-            } else {
-                let bytes = codec::to_integer(part_bytes(file, index));
-                tx.execute(ADD_PART_BYTES, &[&number, &file.id, &file.size, &bytes])
-                    .await?;
-                add_file_bytes(&mut tx, number, bytes).await?;
-            }
-            tx.commit().await?;
-            Ok(true)
-        })
+        tag: &str,
+    ) -> StoreResult<bool> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        let key: Params = &[&number, &file.id, &file.size];
+        let state: Option<UploadState> = tx.fetch_optional(UPLOAD_STATE, key).await?;
+        let is_current = state.is_some_and(|state| {
+            state.stage == Stage::ToFetch && state.upload.as_deref() == Some(upload)
+        });
+        if !is_current {
+            tx.roll_back().await?;
+            return Ok(false);
+        }
+        let part: Params = &[&number, &file.id, &file.size, &index, &tag];
+        if tx.execute(INSERT_PART, part).await? == 0 {
+            tx.execute(UPDATE_PART, part).await?;
+        } else {
+            let bytes = codec::to_integer(part_bytes(file, index));
+            tx.execute(ADD_PART_BYTES, &[&number, &file.id, &file.size, &bytes])
+                .await?;
+            add_file_bytes(&mut tx, number, bytes).await?;
+        }
+        tx.commit().await?;
+        Ok(true)
     }
 
     /// Records that a file and its chunk list are complete in the bucket. The whole file then
     /// counts toward the space's size, and the host stops fetching any file with the same id but
     /// another claimed size. Returns false if the file is unreferenced or being deleted, in which
     /// case it is queued for deletion.
-    pub fn finish_file_upload<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-        file: &'a FileRef,
+    #[operation("files", Backup)]
+    pub async fn finish_file_upload(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        file: &FileRef,
         writer: [u8; 16],
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("finish_file_upload", "files").with_kind(Backup);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let key: Params = &[&number, &file.id, &file.size];
-            let before: Option<UploadState> = tx.fetch_optional(UPLOAD_STATE, key).await?;
-            let stage = match before.as_ref().map(|before| before.stage) {
-                Some(Stage::Stored) => return tx.roll_back().await.map(|()| true),
-                Some(stage) => stage.after_upload(),
-                None => Stage::Dropped,
-            };
-            let is_stored = stage == Stage::Stored;
-            let params: Params = &[
-                &number,
-                &file.id,
-                &file.size,
-                &stage.number(),
-                &writer,
-                &is_stored,
-            ];
-            let wrong_sizes: Vec<i64> = tx.fetch_all(FINISH_UPLOAD, params).await?;
-            let old_bytes = before.map_or(0, |old| counted_bytes(file, old.stage, old.part_bytes));
-            let released = old_bytes + wrong_sizes.iter().sum::<i64>();
-            add_file_bytes(&mut tx, number, counted_bytes(file, stage, 0) - released).await?;
-            tx.commit().await?;
-            Ok(is_stored)
-        })
+    ) -> StoreResult<bool> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        let key: Params = &[&number, &file.id, &file.size];
+        let before: Option<UploadState> = tx.fetch_optional(UPLOAD_STATE, key).await?;
+        let stage = match before.as_ref().map(|before| before.stage) {
+            Some(Stage::Stored) => return tx.roll_back().await.map(|()| true),
+            Some(stage) => stage.after_upload(),
+            None => Stage::Dropped,
+        };
+        let is_stored = stage == Stage::Stored;
+        let params: Params = &[
+            &number,
+            &file.id,
+            &file.size,
+            &stage.number(),
+            &writer,
+            &is_stored,
+        ];
+        let wrong_sizes: Vec<i64> = tx.fetch_all(FINISH_UPLOAD, params).await?;
+        let old_bytes = before.map_or(0, |old| counted_bytes(file, old.stage, old.part_bytes));
+        let released = old_bytes + wrong_sizes.iter().sum::<i64>();
+        add_file_bytes(&mut tx, number, counted_bytes(file, stage, 0) - released).await?;
+        tx.commit().await?;
+        Ok(is_stored)
     }
 
     /// Looks up a stored file that a whole version references. The lookup takes the same time
     /// whether or not the file exists.
-    pub fn stored_file<'a>(
-        &'a self,
-        space: &'a ContentId,
-        id: &'a FileId,
-    ) -> StoreFuture<'a, Option<StoredFile>> {
-        let op = Operation::new("stored_file", "files").with_kind(Read);
-        self.run(op, async move {
-            self.read_optional(STORED_FILE, &[space, id]).await
-        })
+    #[operation("files", Read)]
+    pub async fn stored_file(
+        &self,
+        space: &ContentId,
+        id: &FileId,
+    ) -> StoreResult<Option<StoredFile>> {
+        self.read_optional(STORED_FILE, &[space, id]).await
     }
 
     /// Returns at most `limit` stored files with ids after `after`, ordered by id.
-    pub fn stored_files<'a>(
-        &'a self,
-        space: &'a ContentId,
+    #[operation("files", Read)]
+    pub async fn stored_files(
+        &self,
+        space: &ContentId,
         after: Option<FileId>,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<StoredFile>> {
-        let op = Operation::new("stored_files", "files").with_kind(Read);
-        self.run(op, async move {
-            let after: &[u8] = after.as_ref().map_or(&[], |id| id.as_bytes());
-            self.read_all(STORED_FILES, &[space, &after, &limit]).await
-        })
+    ) -> StoreResult<Vec<StoredFile>> {
+        let after: &[u8] = after.as_ref().map_or(&[], |id| id.as_bytes());
+        self.read_all(STORED_FILES, &[space, &after, &limit]).await
     }
 
     /// Returns at most `limit` stored or lost files with ids from `from` on, ordered by id.
-    pub fn kept_files<'a>(
-        &'a self,
-        space: &'a ContentId,
+    #[operation("files", Read)]
+    pub async fn kept_files(
+        &self,
+        space: &ContentId,
         from: Bound<FileId>,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<KeptFile>> {
-        let op = Operation::new("kept_files", "files").with_kind(Read);
-        self.run(op, async move {
-            let (first, excluded): (&[u8], &[u8]) = match &from {
-                Bound::Unbounded => (&[], &[]),
-                Bound::Included(id) => (id.as_bytes(), &[]),
-                Bound::Excluded(id) => (id.as_bytes(), id.as_bytes()),
-            };
-            let rows: Vec<Row> = self
-                .read_all(KEPT_FILES, &[space, &first, &excluded, &limit])
-                .await?;
-            let decode = |row: Row| {
-                let is_lost = row.get(3)?;
-                let file = StoredFile::from_row(row)?;
-                Ok(KeptFile { file, is_lost })
-            };
-            rows.into_iter().map(decode).collect()
-        })
+    ) -> StoreResult<Vec<KeptFile>> {
+        let (first, excluded): (&[u8], &[u8]) = match &from {
+            Bound::Unbounded => (&[], &[]),
+            Bound::Included(id) => (id.as_bytes(), &[]),
+            Bound::Excluded(id) => (id.as_bytes(), id.as_bytes()),
+        };
+        let rows: Vec<Row> = self
+            .read_all(KEPT_FILES, &[space, &first, &excluded, &limit])
+            .await?;
+        let decode = |row: Row| {
+            let is_lost = row.get(3)?;
+            let file = StoredFile::from_row(row)?;
+            Ok(KeptFile { file, is_lost })
+        };
+        rows.into_iter().map(decode).collect()
     }
 
     /// Whether a file that the space lacks may have been in the bucket before, and can reappear
     /// there.
-    pub fn may_file_reappear<'a>(
-        &'a self,
-        space: &'a ContentId,
-        id: &'a FileId,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("may_file_reappear", "files").with_kind(Read);
-        self.run(op, async move {
-            Ok(self.read_optional(MAY_REAPPEAR, &[space, id]).await? == Some(true))
-        })
+    #[operation("files", Read)]
+    pub async fn may_file_reappear(&self, space: &ContentId, id: &FileId) -> StoreResult<bool> {
+        Ok(self.read_optional(MAY_REAPPEAR, &[space, id]).await? == Some(true))
     }
 
     /// Records that a stored file is missing or damaged in the bucket. The file is fetched again,
     /// and its objects stay until the upload replaces them. Returns false if the file was not
     /// stored.
-    pub fn mark_file_lost<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-        id: &'a FileId,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("mark_file_lost", "files").with_kind(Backup);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let lost: Vec<StoredFile> = tx.fetch_all(MARK_LOST, &[&number, id]).await?;
-            let size = |file: &StoredFile| counted_bytes(&file.file_ref, Stage::Stored, 0);
-            let bytes: i64 = lost.iter().map(size).sum();
-            add_file_bytes(&mut tx, number, -bytes).await?;
-            tx.commit().await?;
-            Ok(!lost.is_empty())
-        })
+    #[operation("files", Backup)]
+    pub async fn mark_file_lost(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        id: &FileId,
+    ) -> StoreResult<bool> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        let lost: Vec<StoredFile> = tx.fetch_all(MARK_LOST, &[&number, id]).await?;
+        let size = |file: &StoredFile| counted_bytes(&file.file_ref, Stage::Stored, 0);
+        let bytes: i64 = lost.iter().map(size).sum();
+        add_file_bytes(&mut tx, number, -bytes).await?;
+        tx.commit().await?;
+        Ok(!lost.is_empty())
     }
 
     /// Returns at most `limit` spaces with files that lost their last reference at or before
     /// `cutoff` (seconds since 1970). The space with the oldest such file comes first.
-    pub fn spaces_with_dropped_files(
+    #[operation("maintenance", Read)]
+    pub async fn spaces_with_dropped_files(
         &self,
         shard: Shard,
         cutoff: u64,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<ContentId>> {
-        let op = Operation::new("spaces_with_dropped_files", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            let params: Params = &[&shard, &cutoff, &limit];
-            self.read_all(SPACES_WITH_DROPPED_FILES, params).await
-        })
+    ) -> StoreResult<Vec<ContentId>> {
+        let params: Params = &[&shard, &cutoff, &limit];
+        self.read_all(SPACES_WITH_DROPPED_FILES, params).await
     }
 
     /// Marks at most `limit` files as being deleted, and returns them. It picks the files that lost
     /// their last reference at or before `cutoff` (seconds since 1970), oldest first. Files whose
     /// deletion was begun but not finished are returned again.
-    pub fn begin_deleting_files<'a>(
-        &'a self,
+    #[operation("maintenance", Backup)]
+    pub async fn begin_deleting_files(
+        &self,
         _permit: DeletionPermit,
-        lease: &'a Lease,
-        space: &'a ContentId,
+        lease: &Lease,
+        space: &ContentId,
         cutoff: u64,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<DroppedFile>> {
-        let op = Operation::new("begin_deleting_files", "maintenance").with_kind(Backup);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let params: Params = &[&number, &cutoff, &limit];
-            let files = tx.fetch_all(BEGIN_DELETING_DROPPED, params).await?;
-            tx.commit().await?;
-            Ok(files)
-        })
+    ) -> StoreResult<Vec<DroppedFile>> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        let params: Params = &[&number, &cutoff, &limit];
+        let files = tx.fetch_all(BEGIN_DELETING_DROPPED, params).await?;
+        tx.commit().await?;
+        Ok(files)
     }
 
     /// Records that files were deleted from the bucket. A file that a version has referenced during
     /// the deletion is fetched again. A file whose upload finished during the deletion stays queued
     /// for deletion, so that the uploaded objects are removed too.
-    pub fn finish_deleting_files<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-        files: &'a [FileRef],
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("finish_deleting_files", "maintenance").with_kind(Backup);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let columns: Params = &[
-                &Repeated::new(number, files),
-                &column(files, |file| file.id),
-                &column(files, |file| file.size),
-            ];
-            tx.execute_batch(FINISH_DELETING, columns).await?;
-            // A delayed DELETE request from the shard's previous owner may still reach the bucket,
-            // and would remove a new upload of the same file at the same object key. Object keys
-            // contain the store writer, so stop using that owner's store writers. A new upload then
-            // gets another key.
-            tx.fetch_rows(&close_writers(&[(number, lease.term)]))
-                .await?;
-            add_file_bytes(&mut tx, number, 0).await?;
-            tx.commit().await
-        })
+    #[operation("maintenance", Backup)]
+    pub async fn finish_deleting_files(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        files: &[FileRef],
+    ) -> StoreResult<()> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        let columns: Params = &[
+            &Repeated::new(number, files),
+            &column(files, |file| file.id),
+            &column(files, |file| file.size),
+        ];
+        tx.execute_batch(FINISH_DELETING, columns).await?;
+        // A delayed DELETE request from the shard's previous owner may still reach the bucket,
+        // and would remove a new upload of the same file at the same object key. Object keys
+        // contain the store writer, so stop using that owner's store writers. A new upload then
+        // gets another key.
+        tx.fetch_rows(&close_writers(&[(number, lease.term)]))
+            .await?;
+        add_file_bytes(&mut tx, number, 0).await?;
+        tx.commit().await
     }
 }
 

@@ -4,12 +4,11 @@ use std::collections::HashSet;
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use store_macros::operation;
 
 use super::tombstones;
 use crate::codec;
 use crate::error::{StoreError, StoreFuture, StoreResult};
-use crate::middleware::Operation;
-use crate::middleware::OperationKind::{Read, Space};
 use crate::model::{
     ChangeKind, HostedSpace, Lease, NewSpace, PendingDeletion, PolicyLookup, ReadPolicy, Shard,
     SpaceStatus,
@@ -155,52 +154,38 @@ impl Store {
     /// Adds the operator's reference to a space, or changes its read key if that reference exists.
     /// A space that has versions and is hosted only for subscriptions keeps the read key from its
     /// access history. Returns the updated row.
-    pub fn host_space<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a NewSpace,
-    ) -> StoreFuture<'a, HostedSpace> {
-        let op = Operation::new("host_space", "control").with_kind(Space);
-        self.run(op, async move {
-            self.check_shard(lease, &space.space)?;
-            let kind = TransactionKind::ChangeReferences;
-            let mut tx = self.begin_fenced(kind, lease, &[space.space]).await?;
-            let hosted = add_operator_reference(&mut tx, space).await?;
-            tx.commit().await?;
-            Ok(hosted)
-        })
+    #[operation("control", Space)]
+    pub async fn host_space(&self, lease: &Lease, space: &NewSpace) -> StoreResult<HostedSpace> {
+        self.check_shard(lease, &space.space)?;
+        let kind = TransactionKind::ChangeReferences;
+        let mut tx = self.begin_fenced(kind, lease, &[space.space]).await?;
+        let hosted = add_operator_reference(&mut tx, space).await?;
+        tx.commit().await?;
+        Ok(hosted)
     }
 
     /// Removes the operator's reference to a space, which stays hosted if a subscription references
     /// it. Its data is kept either way. Returns false if there was no such reference.
-    pub fn unhost_space<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("unhost_space", "control").with_kind(Space);
-        self.run(op, async move {
-            self.check_shard(lease, space)?;
-            let kind = TransactionKind::Plain;
-            let mut tx = self.begin_fenced(kind, lease, &[*space]).await?;
-            let is_removed = remove_operator_reference(&mut tx, space).await?;
-            tx.commit().await?;
-            Ok(is_removed)
-        })
+    #[operation("control", Space)]
+    pub async fn unhost_space(&self, lease: &Lease, space: &ContentId) -> StoreResult<bool> {
+        self.check_shard(lease, space)?;
+        let kind = TransactionKind::Plain;
+        let mut tx = self.begin_fenced(kind, lease, &[*space]).await?;
+        let is_removed = remove_operator_reference(&mut tx, space).await?;
+        tx.commit().await?;
+        Ok(is_removed)
     }
 
     /// Returns at most `limit` hosted spaces with ids after `after`, ordered by the ids' binary
     /// form.
-    pub fn hosted_spaces(
+    #[operation("control", Read)]
+    pub async fn hosted_spaces(
         &self,
         after: Option<ContentId>,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<HostedSpace>> {
-        let op = Operation::new("hosted_spaces", "control").with_kind(Read);
-        self.run(op, async move {
-            let after = id_cursor(after.as_ref());
-            self.read_all(PAGE, &[&after, &limit]).await
-        })
+    ) -> StoreResult<Vec<HostedSpace>> {
+        let after = id_cursor(after.as_ref());
+        self.read_all(PAGE, &[&after, &limit]).await
     }
 
     /// Returns a space's read policy, or `None` if it is not hosted. Takes the same time in both
@@ -218,124 +203,110 @@ impl Store {
     /// Like [`Store::read_policy`] for each of `lookups`, in order and with one statement. If a
     /// lookup's keys lack the current read key but include an earlier read key of the space, the
     /// policy names that earlier key.
-    pub fn read_policies<'a>(
-        &'a self,
-        lookups: &'a [PolicyLookup],
-    ) -> StoreFuture<'a, Vec<Option<ReadPolicy>>> {
-        let op = Operation::new("read_policy", "lookup").with_kind(Read);
-        self.run(op, async move {
-            let mut offers = Vec::new();
-            for (index, lookup) in lookups.iter().enumerate() {
-                let keys = std::iter::once(None).chain(lookup.read_keys.iter().map(Some));
-                offers.extend(keys.map(|key| OfferedKey {
-                    lookup: index,
-                    space: &lookup.space,
-                    key,
-                }));
-            }
+    #[operation("lookup", Read, name = "read_policy")]
+    pub async fn read_policies(
+        &self,
+        lookups: &[PolicyLookup],
+    ) -> StoreResult<Vec<Option<ReadPolicy>>> {
+        let mut offers = Vec::new();
+        for (index, lookup) in lookups.iter().enumerate() {
+            let keys = std::iter::once(None).chain(lookup.read_keys.iter().map(Some));
+            offers.extend(keys.map(|key| OfferedKey {
+                lookup: index,
+                space: &lookup.space,
+                key,
+            }));
+        }
 
-            let statement = read_policies_statement(&offers);
-            let mut policies = vec![None; lookups.len()];
-            let mut listed = HashSet::new();
-            for row in self.backend.fetch_list(&statement).await? {
-                let offer = row.requested(&offers)?;
-                match offer.key {
-                    None => policies[offer.lookup] = decode_read_policy(&row)?,
-                    Some(key) if row.get::<bool>(3)? => {
-                        listed.insert((offer.lookup, *key));
-                    }
-                    Some(_) => {}
+        let statement = read_policies_statement(&offers);
+        let mut policies = vec![None; lookups.len()];
+        let mut listed = HashSet::new();
+        for row in self.backend.fetch_list(&statement).await? {
+            let offer = row.requested(&offers)?;
+            match offer.key {
+                None => policies[offer.lookup] = decode_read_policy(&row)?,
+                Some(key) if row.get::<bool>(3)? => {
+                    listed.insert((offer.lookup, *key));
                 }
+                Some(_) => {}
             }
+        }
 
-            for (index, (lookup, policy)) in lookups.iter().zip(&mut policies).enumerate() {
-                let mut claimed = lookup.read_keys.iter();
-                let earlier = claimed.find(|key| listed.contains(&(index, **key)));
-                if let Some(earlier) = earlier
-                    && let Some(ReadPolicy {
-                        read_key: Some(current),
-                    }) = policy
-                    && !lookup.read_keys.contains(current)
-                {
-                    *current = *earlier;
-                }
+        for (index, (lookup, policy)) in lookups.iter().zip(&mut policies).enumerate() {
+            let mut claimed = lookup.read_keys.iter();
+            let earlier = claimed.find(|key| listed.contains(&(index, **key)));
+            if let Some(earlier) = earlier
+                && let Some(ReadPolicy {
+                    read_key: Some(current),
+                }) = policy
+                && !lookup.read_keys.contains(current)
+            {
+                *current = *earlier;
             }
-            Ok(policies)
-        })
+        }
+        Ok(policies)
     }
 
     /// Marks a space for deletion. The space cannot be hosted again until the deletion has
     /// finished. Returns false if the space is still hosted, or the operator still references it.
-    pub fn begin_deleting<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("begin_deleting", "maintenance").with_kind(Space);
-        self.run(op, async move {
-            let (tx, _) = self.begin_for_space(lease, space).await?;
-            Ok(tx.execute_and_commit(MARK_FOR_DELETION, &[space]).await? == 1)
-        })
+    #[operation("maintenance", Space)]
+    pub async fn begin_deleting(&self, lease: &Lease, space: &ContentId) -> StoreResult<bool> {
+        let (tx, _) = self.begin_for_space(lease, space).await?;
+        Ok(tx.execute_and_commit(MARK_FOR_DELETION, &[space]).await? == 1)
     }
 
     /// Returns what is being deleted under the id `space`: the space itself, or a quarantined copy
     /// of a space. Returns `None` if no deletion is pending. A genuine deletion sets both
     /// `deleting_since` and `is_deletion_confirmed`. A row with only the first is damaged, so this
     /// method clears that mark and keeps the space.
-    pub fn pending_deletion<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, Option<PendingDeletion>> {
-        let op = Operation::new("pending_deletion", "maintenance").with_kind(Space);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            if tx.execute(CLEAR_FALSE_MARK, &[&number]).await? > 0 {
-                tracing::error!("a damaged row marked a space for deletion; keeping the space");
-                hosting_state::recompute_locked(&mut tx, &[*space]).await?;
-            }
-            let is_copy: Option<bool> = tx.fetch_optional(DELETION, &[&number]).await?;
-            tx.commit().await?;
-            Ok(match is_copy {
-                Some(true) => Some(PendingDeletion::QuarantinedCopy),
-                Some(false) => Some(PendingDeletion::Space),
-                None => None,
-            })
+    #[operation("maintenance", Space)]
+    pub async fn pending_deletion(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+    ) -> StoreResult<Option<PendingDeletion>> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        if tx.execute(CLEAR_FALSE_MARK, &[&number]).await? > 0 {
+            tracing::error!("a damaged row marked a space for deletion; keeping the space");
+            hosting_state::recompute_locked(&mut tx, &[*space]).await?;
+        }
+        let is_copy: Option<bool> = tx.fetch_optional(DELETION, &[&number]).await?;
+        tx.commit().await?;
+        Ok(match is_copy {
+            Some(true) => Some(PendingDeletion::QuarantinedCopy),
+            Some(false) => Some(PendingDeletion::Space),
+            None => None,
         })
     }
 
     /// Returns at most `limit` spaces that are being deleted. The space whose deletion has gone
     /// longest without progress comes first.
-    pub fn spaces_to_delete(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ContentId>> {
-        let op = Operation::new("spaces_to_delete", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            self.read_all(TO_DELETE, &[&shard, &limit]).await
-        })
+    #[operation("maintenance", Read)]
+    pub async fn spaces_to_delete(
+        &self,
+        shard: Shard,
+        limit: usize,
+    ) -> StoreResult<Vec<ContentId>> {
+        self.read_all(TO_DELETE, &[&shard, &limit]).await
     }
 
     /// Replaces the space's row in `spaces` with a tombstone, and starts deleting its quarantined
     /// copies.
-    pub fn finish_deleting<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("finish_deleting", "maintenance").with_kind(Space);
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            tombstones::record_deletion(&mut tx, space, number).await?;
-            let sql = "DELETE FROM spaces WHERE space = $1 AND deleting_since IS NOT NULL";
-            tx.execute(sql, &[&number]).await?;
-            tx.execute(quarantine::DELETE_COPIES, &[space]).await?;
-            let sql = "DELETE FROM changed_passes WHERE carry_space = $1";
-            tx.execute(sql, &[space]).await?;
-            let sql = "DELETE FROM hosted_links WHERE carry_space = $1";
-            tx.execute(sql, &[space]).await?;
-            // The space may have gained a reference while it was being deleted. In that case,
-            // `recompute` creates a new row and hosts the space again, without any data.
-            hosting_state::recompute(&mut tx, &[*space], &HashSet::new()).await?;
-            tx.commit().await
-        })
+    #[operation("maintenance", Space)]
+    pub async fn finish_deleting(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        tombstones::record_deletion(&mut tx, space, number).await?;
+        let sql = "DELETE FROM spaces WHERE space = $1 AND deleting_since IS NOT NULL";
+        tx.execute(sql, &[&number]).await?;
+        tx.execute(quarantine::DELETE_COPIES, &[space]).await?;
+        let sql = "DELETE FROM changed_passes WHERE carry_space = $1";
+        tx.execute(sql, &[space]).await?;
+        let sql = "DELETE FROM hosted_links WHERE carry_space = $1";
+        tx.execute(sql, &[space]).await?;
+        // The space may have gained a reference while it was being deleted. In that case,
+        // `recompute` creates a new row and hosts the space again, without any data.
+        hosting_state::recompute(&mut tx, &[*space], &HashSet::new()).await?;
+        tx.commit().await
     }
 }
 

@@ -3,11 +3,10 @@
 use std::collections::HashMap;
 
 use minca_record::content_id::ContentId;
+use store_macros::operation;
 
 use crate::codec;
-use crate::error::{StoreFuture, StoreResult};
-use crate::middleware::Operation;
-use crate::middleware::OperationKind::Read;
+use crate::error::StoreResult;
 use crate::model::{Bounded, SpaceSummary};
 use crate::sql::Store;
 use crate::sql::operations::hosting::hosting_state;
@@ -55,23 +54,21 @@ impl Store {
     /// hosted nor awaiting a restore. One statement reads all summaries, so they come from one
     /// database snapshot. Pass at most 1,000 spaces, because the result can take about 20 KiB for
     /// each.
-    pub fn space_summaries<'a>(
-        &'a self,
-        spaces: &'a [ContentId],
-    ) -> StoreFuture<'a, Vec<Option<SpaceSummary>>> {
-        let op = Operation::new("space_summaries", "lookup").with_kind(Read);
-        self.run(op, async move {
-            let params: Params = &[&spaces, &MAX_COLLECTIONS, &MAX_NAME_BYTES];
-            let mut rows_by_space: HashMap<ContentId, Vec<Row>> = HashMap::new();
-            for row in self.read_all::<Row>(SUMMARIES, params).await? {
-                rows_by_space.entry(row.get("id")?).or_default().push(row);
-            }
-            let mut summaries = HashMap::new();
-            for (space, rows) in rows_by_space {
-                summaries.insert(space, decode_summary(&rows)?);
-            }
-            Ok(in_request_order(spaces, summaries))
-        })
+    #[operation("lookup", Read)]
+    pub async fn space_summaries(
+        &self,
+        spaces: &[ContentId],
+    ) -> StoreResult<Vec<Option<SpaceSummary>>> {
+        let params: Params = &[&spaces, &MAX_COLLECTIONS, &MAX_NAME_BYTES];
+        let mut rows_by_space: HashMap<ContentId, Vec<Row>> = HashMap::new();
+        for row in self.read_all::<Row>(SUMMARIES, params).await? {
+            rows_by_space.entry(row.get("id")?).or_default().push(row);
+        }
+        let mut summaries = HashMap::new();
+        for (space, rows) in rows_by_space {
+            summaries.insert(space, decode_summary(&rows)?);
+        }
+        Ok(in_request_order(spaces, summaries))
     }
 }
 

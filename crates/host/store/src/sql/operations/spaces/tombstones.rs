@@ -9,10 +9,9 @@ use std::collections::HashMap;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::hash::sha256;
+use store_macros::operation;
 
-use crate::error::{StoreFuture, StoreResult};
-use crate::middleware::Operation;
-use crate::middleware::OperationKind::{Read, Space};
+use crate::error::StoreResult;
 use crate::model::{Lease, RecordKey};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
@@ -56,82 +55,61 @@ pub(crate) const WITHOUT_ROW: &str =
 /// Operations on deleted spaces and their tombstones.
 impl Store {
     /// Returns the tombstone's revision for each of `spaces` that this host has ever deleted.
-    pub fn tombstones<'a>(
-        &'a self,
-        spaces: &'a [ContentId],
-    ) -> StoreFuture<'a, HashMap<ContentId, u64>> {
-        let op = Operation::new("tombstones", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            let found = self.read_all(BY_DIGEST, &[&column(spaces, digest)]).await?;
-            Ok(by_space(spaces, found).collect())
-        })
+    #[operation("maintenance", Read)]
+    pub async fn tombstones(&self, spaces: &[ContentId]) -> StoreResult<HashMap<ContentId, u64>> {
+        let found = self.read_all(BY_DIGEST, &[&column(spaces, digest)]).await?;
+        Ok(by_space(spaces, found).collect())
     }
 
     /// For an account's subscription, returns when the subscription was last deleted. For a
     /// self-funded space's subscription, returns when the space was deleted, or `None` if the space
     /// is stored again. Times are in seconds since 1970.
-    pub fn deleted_at<'a>(
-        &'a self,
-        id: &'a SubscriptionId,
-        now: u64,
-    ) -> StoreFuture<'a, Option<u64>> {
-        let op = Operation::new("deleted_at", "subscriptions");
-        self.run(op, async move {
-            let (space, digest) = match id {
-                SubscriptionId::Space(space) => (Some(space), digest(space)),
-                SubscriptionId::Account(_) => (
-                    None,
-                    ContentId::from_digest(records::digest(&RecordKey::subscription(id))),
-                ),
-            };
-            self.read_one(DELETED_AT, &[&space.copied(), &digest, &now])
-                .await
-        })
+    #[operation("subscriptions")]
+    pub async fn deleted_at(&self, id: &SubscriptionId, now: u64) -> StoreResult<Option<u64>> {
+        let (space, digest) = match id {
+            SubscriptionId::Space(space) => (Some(space), digest(space)),
+            SubscriptionId::Account(_) => (
+                None,
+                ContentId::from_digest(records::digest(&RecordKey::subscription(id))),
+            ),
+        };
+        self.read_one(DELETED_AT, &[&space.copied(), &digest, &now])
+            .await
     }
 
     /// Returns those of `spaces` that have no row in the database. A caller that also needs the
     /// spaces' tombstones must read them after this call. One transaction deletes a row and writes
     /// its tombstone, so a caller that read the tombstones first could find neither the tombstone
     /// nor the row.
-    pub fn unknown_spaces<'a>(
-        &'a self,
-        spaces: &'a [ContentId],
-    ) -> StoreFuture<'a, Vec<ContentId>> {
-        let op = Operation::new("unknown_spaces", "maintenance").with_kind(Read);
-        self.run(
-            op,
-            async move { self.read_all(WITHOUT_ROW, &[&spaces]).await },
-        )
+    #[operation("maintenance", Read)]
+    pub async fn unknown_spaces(&self, spaces: &[ContentId]) -> StoreResult<Vec<ContentId>> {
+        self.read_all(WITHOUT_ROW, &[&spaces]).await
     }
 
     /// Starts deleting a space that exists in the bucket but not in the database, by inserting a
     /// row that is marked for deletion. Returns false, and changes nothing, if the space already
     /// has a row.
-    pub fn insert_deleted_space<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("insert_deleted_space", "maintenance").with_kind(Space);
-        self.run(op, async move {
-            self.check_shard(lease, space)?;
-            let kind = TransactionKind::ChangeReferences;
-            let now = self.now().await?;
-            let tx = self.begin_fenced(kind, lease, &[*space]).await?;
-            Ok(tx
-                .execute_and_commit(INSERT_DELETED, &[space, &lease.shard, &now])
-                .await?
-                == 1)
-        })
+    #[operation("maintenance", Space)]
+    pub async fn insert_deleted_space(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+    ) -> StoreResult<bool> {
+        self.check_shard(lease, space)?;
+        let kind = TransactionKind::ChangeReferences;
+        let now = self.now().await?;
+        let tx = self.begin_fenced(kind, lease, &[*space]).await?;
+        Ok(tx
+            .execute_and_commit(INSERT_DELETED, &[space, &lease.shard, &now])
+            .await?
+            == 1)
     }
 
     /// Returns a space's current revision, or `None` if it has no row.
-    pub fn space_revision<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<u64>> {
-        let op = Operation::new("space_revision", "backup").with_kind(Read);
-        self.run(op, async move {
-            self.read_optional("SELECT revision FROM spaces WHERE id = $1", &[space])
-                .await
-        })
+    #[operation("backup", Read)]
+    pub async fn space_revision(&self, space: &ContentId) -> StoreResult<Option<u64>> {
+        self.read_optional("SELECT revision FROM spaces WHERE id = $1", &[space])
+            .await
     }
 }
 

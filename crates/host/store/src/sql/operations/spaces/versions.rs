@@ -10,11 +10,10 @@ use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
 use rows::{Extent, LoadSize, OpenedSpace, RecordRow, RowQuery, RowSet, StoredVersion};
+use store_macros::operation;
 
 use crate::codec;
 use crate::error::{BatchError, StoreFuture, StoreResult, corrupt};
-use crate::middleware::Operation;
-use crate::middleware::OperationKind::{Commit, Read};
 use crate::model::{Bounded, CarrySpaceState, Lease, SMALL_CONSTITUTION_BYTES, Shard, SpaceBatch};
 use crate::packing::pack_key;
 use crate::permit::DeletionPermit;
@@ -424,125 +423,111 @@ pub(crate) const WAITING_SINCE: &str = "SELECT (SELECT id FROM spaces WHERE spac
 impl Store {
     /// Returns the size of the data that [`Store::open_space`] would load, or `None` if the space
     /// cannot be opened.
-    pub fn load_size<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<LoadSize>> {
-        let op = Operation::new("load_size", "lookup").with_kind(Read);
-        self.run(op, async move {
-            let params: Params = &[space, &ACCESS_COLLECTIONS.as_slice()];
-            let row = self.read_optional::<Row>(LOAD_SIZE, params).await?;
-            row.as_ref().map(decode_load_size).transpose()
-        })
+    #[operation("lookup", Read)]
+    pub async fn load_size(&self, space: &ContentId) -> StoreResult<Option<LoadSize>> {
+        let params: Params = &[space, &ACCESS_COLLECTIONS.as_slice()];
+        let row = self.read_optional::<Row>(LOAD_SIZE, params).await?;
+        row.as_ref().map(decode_load_size).transpose()
     }
 
     /// Like [`Store::load_size`] for each of `spaces`, in order and with one statement. The work
     /// per space is bounded: a space with hundreds of access changes, runs or waiting versions, or
     /// with a constitution of more than [`SMALL_CONSTITUTION_BYTES`], is reported as too large and
     /// is not measured.
-    pub fn small_load_sizes<'a>(
-        &'a self,
-        spaces: &'a [ContentId],
-    ) -> StoreFuture<'a, Vec<Option<Bounded<LoadSize>>>> {
-        let op = Operation::new("small_load_sizes", "lookup").with_kind(Read);
-        self.run(op, async move {
-            let params: Params = &[
-                &spaces,
-                &ACCESS_COLLECTIONS.as_slice(),
-                &MAX_MEASURED_ROWS,
-                &SMALL_CONSTITUTION_BYTES,
-            ];
-            let mut sizes: HashMap<ContentId, Bounded<LoadSize>> = HashMap::new();
-            for row in self.read_all::<Row>(SMALL_LOAD_SIZES, params).await? {
-                let size = if row.is_null("access_count")? {
-                    Bounded::TooLarge
-                } else {
-                    Bounded::Within(decode_load_size(&row)?)
-                };
-                sizes.insert(row.get("id")?, size);
-            }
-            Ok(in_request_order(spaces, sizes))
-        })
+    #[operation("lookup", Read)]
+    pub async fn small_load_sizes(
+        &self,
+        spaces: &[ContentId],
+    ) -> StoreResult<Vec<Option<Bounded<LoadSize>>>> {
+        let params: Params = &[
+            &spaces,
+            &ACCESS_COLLECTIONS.as_slice(),
+            &MAX_MEASURED_ROWS,
+            &SMALL_CONSTITUTION_BYTES,
+        ];
+        let mut sizes: HashMap<ContentId, Bounded<LoadSize>> = HashMap::new();
+        for row in self.read_all::<Row>(SMALL_LOAD_SIZES, params).await? {
+            let size = if row.is_null("access_count")? {
+                Bounded::TooLarge
+            } else {
+                Bounded::Within(decode_load_size(&row)?)
+            };
+            sizes.insert(row.get("id")?, size);
+        }
+        Ok(in_request_order(spaces, sizes))
     }
 
     /// Returns what opening a carry space needs in addition to [`Store::open_space`], for each of
     /// `spaces`, in order and with one statement. The result is `None` for an unknown space.
-    pub fn carry_space_states<'a>(
-        &'a self,
-        spaces: &'a [ContentId],
-    ) -> StoreFuture<'a, Vec<Option<CarrySpaceState>>> {
-        let op = Operation::new("carry_space_states", "read").with_kind(Read);
-        self.run(op, async move {
-            let params: Params = &[&spaces, &MAX_MEASURED_ROWS];
-            let mut states: HashMap<ContentId, CarrySpaceState> = HashMap::new();
-            for row in self.read_all::<Row>(CARRY_SPACE_STATES, params).await? {
-                let state = CarrySpaceState {
-                    bytes_used: row.get(1)?,
-                    has_changed_passes: row.get(2)?,
-                };
-                states.insert(row.get(0)?, state);
-            }
-            Ok(in_request_order(spaces, states))
-        })
+    #[operation("read", Read)]
+    pub async fn carry_space_states(
+        &self,
+        spaces: &[ContentId],
+    ) -> StoreResult<Vec<Option<CarrySpaceState>>> {
+        let params: Params = &[&spaces, &MAX_MEASURED_ROWS];
+        let mut states: HashMap<ContentId, CarrySpaceState> = HashMap::new();
+        for row in self.read_all::<Row>(CARRY_SPACE_STATES, params).await? {
+            let state = CarrySpaceState {
+                bytes_used: row.get(1)?,
+                has_changed_passes: row.get(2)?,
+            };
+            states.insert(row.get(0)?, state);
+        }
+        Ok(in_request_order(spaces, states))
     }
 
     /// Returns the total size of the versions in a space's access history, in bytes.
-    pub fn access_bytes<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
-        let op = Operation::new("access_bytes", "read").with_kind(Read);
-        self.run(op, async move {
-            self.read_one(ACCESS_BYTES, &[space, &ACCESS_COLLECTIONS.as_slice()])
-                .await
-        })
+    #[operation("read", Read)]
+    pub async fn access_bytes(&self, space: &ContentId) -> StoreResult<u64> {
+        self.read_one(ACCESS_BYTES, &[space, &ACCESS_COLLECTIONS.as_slice()])
+            .await
     }
 
     /// Returns the ids of the versions in a space's access history. The ids come from one database
     /// snapshot, and are in no particular order.
-    pub fn access_ids<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
-        let op = Operation::new("access_ids", "read").with_kind(Read);
-        self.run(op, async move {
-            self.read_all(ACCESS_IDS, &[space, &ACCESS_COLLECTIONS.as_slice()])
-                .await
-        })
+    #[operation("read", Read)]
+    pub async fn access_ids(&self, space: &ContentId) -> StoreResult<Vec<ContentId>> {
+        self.read_all(ACCESS_IDS, &[space, &ACCESS_COLLECTIONS.as_slice()])
+            .await
     }
 
     /// Returns the spaces of a shard that have a version which has waited since before `before`
     /// (seconds since 1970). Only the `limit` oldest such versions are considered.
-    pub fn spaces_waiting_since(
+    #[operation("maintenance", Read)]
+    pub async fn spaces_waiting_since(
         &self,
         shard: Shard,
         before: u64,
         limit: usize,
-    ) -> StoreFuture<'_, Vec<ContentId>> {
-        let op = Operation::new("spaces_waiting_since", "maintenance").with_kind(Read);
-        self.run(op, async move {
-            let mut spaces: Vec<ContentId> = self
-                .read_all(WAITING_SINCE, &[&shard, &before, &limit])
-                .await?;
-            spaces.sort_unstable();
-            spaces.dedup();
-            Ok(spaces)
-        })
+    ) -> StoreResult<Vec<ContentId>> {
+        let mut spaces: Vec<ContentId> = self
+            .read_all(WAITING_SINCE, &[&shard, &before, &limit])
+            .await?;
+        spaces.sort_unstable();
+        spaces.dedup();
+        Ok(spaces)
     }
 
     /// Deletes a space's versions that have waited since before `before` (seconds since 1970).
-    pub fn expire_waiting<'a>(
-        &'a self,
+    #[operation("maintenance")]
+    pub async fn expire_waiting(
+        &self,
         _permit: DeletionPermit,
-        lease: &'a Lease,
-        space: &'a ContentId,
+        lease: &Lease,
+        space: &ContentId,
         before: u64,
-    ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("expire_waiting", "maintenance");
-        self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let sql = "DELETE FROM waiting WHERE space = $1 AND since < $2";
-            if tx.execute(sql, &[&number, &before]).await? > 0 {
-                // Lower `waiting_bytes` to an estimate of the size of the remaining waiting
-                // versions. The space's next commit records the exact size.
-                let sql = "UPDATE spaces SET waiting_bytes = least(waiting_bytes, (
-                        SELECT coalesce(sum(octet_length(version)), 0) FROM waiting WHERE space = $1
-                    )) WHERE space = $1";
-                tx.execute(sql, &[&number]).await?;
-            }
-            tx.commit().await
-        })
+    ) -> StoreResult<()> {
+        let (mut tx, number) = self.begin_for_space(lease, space).await?;
+        let sql = "DELETE FROM waiting WHERE space = $1 AND since < $2";
+        if tx.execute(sql, &[&number, &before]).await? > 0 {
+            // Lower `waiting_bytes` to an estimate of the size of the remaining waiting
+            // versions. The space's next commit records the exact size.
+            let sql = "UPDATE spaces SET waiting_bytes = least(waiting_bytes, (
+                    SELECT coalesce(sum(octet_length(version)), 0) FROM waiting WHERE space = $1
+                )) WHERE space = $1";
+            tx.execute(sql, &[&number]).await?;
+        }
+        tx.commit().await
     }
 
     /// Returns the state that the engine needs to open a space, or `None` if the space is neither
@@ -580,106 +565,99 @@ impl Store {
         })
     }
 
-    fn read_spaces<'a>(
-        &'a self,
-        spaces: &'a [ContentId],
+    #[operation("open_space", Read, name = "open_space")]
+    async fn read_spaces(
+        &self,
+        spaces: &[ContentId],
         access: &'static [&'static str],
-    ) -> StoreFuture<'a, Vec<Option<OpenedSpace>>> {
-        let op = Operation::new("open_space", "open_space").with_kind(Read);
-        self.run(op, async move {
-            let mut rows_by_space: HashMap<ContentId, Vec<Row>> = HashMap::new();
-            for row in self.read_all::<Row>(OPEN, &[&spaces, &access]).await? {
-                let space: ContentId = row.get(open_column::SPACE_ID)?;
-                rows_by_space.entry(space).or_default().push(row);
+    ) -> StoreResult<Vec<Option<OpenedSpace>>> {
+        let mut rows_by_space: HashMap<ContentId, Vec<Row>> = HashMap::new();
+        for row in self.read_all::<Row>(OPEN, &[&spaces, &access]).await? {
+            let space: ContentId = row.get(open_column::SPACE_ID)?;
+            rows_by_space.entry(space).or_default().push(row);
+        }
+        let mut opened = HashMap::new();
+        for (space, rows) in rows_by_space {
+            if let Some(state) = decode_opened_space(&space, rows)? {
+                opened.insert(space, state);
             }
-            let mut opened = HashMap::new();
-            for (space, rows) in rows_by_space {
-                if let Some(state) = decode_opened_space(&space, rows)? {
-                    opened.insert(space, state);
-                }
-            }
-            Ok(in_request_order(spaces, opened))
-        })
+        }
+        Ok(in_request_order(spaces, opened))
     }
 
     /// Like [`Store::read`], but for several spaces. Returns one result for each query, in order. A
     /// single statement reads all requested versions and the current versions of all requested
     /// records.
-    pub fn read_many<'a>(
-        &'a self,
-        queries: &'a [(ContentId, &'a RowQuery)],
-    ) -> StoreFuture<'a, Vec<RowSet>> {
-        let op = Operation::new("read", "read").with_kind(Read);
-        self.run(op, async move {
-            let mut keys = Vec::new();
-            for (index, (space, query)) in queries.iter().enumerate() {
-                let count = query.versions.len().max(query.records.len());
-                keys.extend((0..count).map(|nth| RowKeys {
-                    query: index,
-                    space,
-                    id: query.versions.get(nth),
-                    key: query.records.get(nth),
-                }));
-            }
+    #[operation("read", Read, name = "read")]
+    pub async fn read_many(&self, queries: &[(ContentId, &RowQuery)]) -> StoreResult<Vec<RowSet>> {
+        let mut keys = Vec::new();
+        for (index, (space, query)) in queries.iter().enumerate() {
+            let count = query.versions.len().max(query.records.len());
+            keys.extend((0..count).map(|nth| RowKeys {
+                query: index,
+                space,
+                id: query.versions.get(nth),
+                key: query.records.get(nth),
+            }));
+        }
 
-            let mut found = vec![RowSet::default(); queries.len()];
-            if !keys.is_empty() {
-                for row in self.backend.fetch_list(&read_statement(&keys)).await? {
-                    let found = &mut found[row.position(queries.len())?];
-                    if add_row(found, &row).is_none() {
-                        found
-                            .damaged
-                            .push(id_of_damaged(&row, read_column::VERSION));
-                    }
+        let mut found = vec![RowSet::default(); queries.len()];
+        if !keys.is_empty() {
+            for row in self.backend.fetch_list(&read_statement(&keys)).await? {
+                let found = &mut found[row.position(queries.len())?];
+                if add_row(found, &row).is_none() {
+                    found
+                        .damaged
+                        .push(id_of_damaged(&row, read_column::VERSION));
                 }
             }
+        }
 
-            for ((space, query), found) in queries.iter().zip(&mut found) {
-                let mut checked = query.checked.clone();
-                checked.retain(|id| found.versions.contains_key(id));
-                if !checked.is_empty() {
-                    let versions = self
-                        .backend
-                        .bulk_reads()
-                        .versions(space, &checked, usize::MAX)
-                        .await?;
-                    let damaged = versions.iter().filter(|version| version.is_damaged());
-                    found.damaged.extend(damaged.map(|version| version.id));
-                }
-
-                for (id, column) in self.read_by_id(BODIES, space, &query.bodies).await? {
-                    match decode_body(&id, &column) {
-                        Some(body) => {
-                            found.bodies.insert(id, body);
-                        }
-                        None => found.damaged.push(id),
-                    }
-                }
-
-                found.chains = self.read_chains(space, &query.chains).await?;
-                found.waiting = self
-                    .read_by_id(WAITING_VERSIONS, space, &query.waiting)
+        for ((space, query), found) in queries.iter().zip(&mut found) {
+            let mut checked = query.checked.clone();
+            checked.retain(|id| found.versions.contains_key(id));
+            if !checked.is_empty() {
+                let versions = self
+                    .backend
+                    .bulk_reads()
+                    .versions(space, &checked, usize::MAX)
                     .await?;
+                let damaged = versions.iter().filter(|version| version.is_damaged());
+                found.damaged.extend(damaged.map(|version| version.id));
             }
 
-            Ok(found)
-        })
+            for (id, column) in self.read_by_id(BODIES, space, &query.bodies).await? {
+                match decode_body(&id, &column) {
+                    Some(body) => {
+                        found.bodies.insert(id, body);
+                    }
+                    None => found.damaged.push(id),
+                }
+            }
+
+            found.chains = self.read_chains(space, &query.chains).await?;
+            found.waiting = self
+                .read_by_id(WAITING_VERSIONS, space, &query.waiting)
+                .await?;
+        }
+
+        Ok(found)
     }
 
     /// Returns the runs of each of `collections`, in order and from one database snapshot. `depth`
     /// chooses between the full set of items and the shallow set. Runs have the same boundaries in
     /// both sets, so a run of the shallow set may be empty.
-    pub fn runs<'a>(
-        &'a self,
-        space: &'a ContentId,
-        collections: &'a [String],
+    #[operation("read", Read)]
+    pub async fn runs(
+        &self,
+        space: &ContentId,
+        collections: &[String],
         depth: Depth,
-    ) -> StoreFuture<'a, Vec<Vec<Run>>> {
-        let op = Operation::new("runs", "read").with_kind(Read);
-        self.run(
-            op,
-            self.backend.bulk_reads().runs(space, collections, depth),
-        )
+    ) -> StoreResult<Vec<Vec<Run>>> {
+        self.backend
+            .bulk_reads()
+            .runs(space, collections, depth)
+            .await
     }
 
     /// Returns one list for each of `spans`, with the collection's items in that range. The items
@@ -699,69 +677,63 @@ impl Store {
 
     /// Like [`Store::items`] for the spans of several distinct collections, with one statement. The
     /// lists are in the order of the spans.
-    pub fn items_of_collections<'a>(
-        &'a self,
-        space: &'a ContentId,
-        spans: &'a [(String, Vec<Span>)],
+    #[operation("read", Read, name = "items")]
+    pub async fn items_of_collections(
+        &self,
+        space: &ContentId,
+        spans: &[(String, Vec<Span>)],
         depth: Depth,
-    ) -> StoreFuture<'a, Vec<Vec<Item>>> {
-        let op = Operation::new("items", "read").with_kind(Read);
-        self.run(op, self.backend.bulk_reads().items(space, spans, depth))
+    ) -> StoreResult<Vec<Vec<Item>>> {
+        self.backend.bulk_reads().items(space, spans, depth).await
     }
 
     /// Returns the stored versions among `ids`, in the order requested. The result ends before its
     /// total size would exceed `max_bytes`, but always includes the first stored version. Some
     /// returned versions may be [damaged](StoredVersion::is_damaged).
-    pub fn versions<'a>(
-        &'a self,
-        space: &'a ContentId,
-        ids: &'a [ContentId],
+    #[operation("read", Read)]
+    pub async fn versions(
+        &self,
+        space: &ContentId,
+        ids: &[ContentId],
         max_bytes: usize,
-    ) -> StoreFuture<'a, Vec<StoredVersion>> {
-        let op = Operation::new("versions", "read").with_kind(Read);
-        self.run(
-            op,
-            self.backend.bulk_reads().versions(space, ids, max_bytes),
-        )
+    ) -> StoreResult<Vec<StoredVersion>> {
+        self.backend
+            .bulk_reads()
+            .versions(space, ids, max_bytes)
+            .await
     }
 
     /// Returns the size of a space's stored and waiting versions, which counts toward its size
     /// limit. If the space is hosted just as a carry space, stored versions outside `sys.*` do not
     /// count. Returns 0 if the space is not hosted.
-    pub fn bytes_used<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
-        let op = Operation::new("bytes_used", "read").with_kind(Read);
-        self.run(op, async move {
-            Ok(self.read_optional(BYTES_USED, &[space]).await?.unwrap_or(0))
-        })
+    #[operation("read", Read)]
+    pub async fn bytes_used(&self, space: &ContentId) -> StoreResult<u64> {
+        Ok(self.read_optional(BYTES_USED, &[space]).await?.unwrap_or(0))
     }
 
     /// Commits `batches` in one transaction, and returns a result for each batch, in order. Each
     /// batch's space must be in the shard of one of `leases`. A rejected batch does not affect the
     /// other batches. The outer error applies to all batches. It is
     /// [`Fenced`](crate::StoreError::Fenced) if any lease is no longer current.
-    pub fn commit<'a>(
-        &'a self,
-        leases: &'a [Lease],
-        batches: &'a [SpaceBatch],
-    ) -> StoreFuture<'a, Vec<Result<(), BatchError>>> {
-        let op = Operation::new("commit", "commit").with_kind(Commit);
-        self.run(op, async move {
-            commit::commit(self, leases, batches, LockPolicy::Wait).await
-        })
+    #[operation("commit", Commit)]
+    pub async fn commit(
+        &self,
+        leases: &[Lease],
+        batches: &[SpaceBatch],
+    ) -> StoreResult<Vec<Result<(), BatchError>>> {
+        commit::commit(self, leases, batches, LockPolicy::Wait).await
     }
 
     /// Like [`Store::commit`], but does not wait for a space that another transaction has locked.
     /// That space's batch is rejected with [`BatchError::Busy`], so that it does not delay the
     /// other batches.
-    pub fn try_commit<'a>(
-        &'a self,
-        leases: &'a [Lease],
-        batches: &'a [SpaceBatch],
-    ) -> StoreFuture<'a, Vec<Result<(), BatchError>>> {
-        let op = Operation::new("commit", "commit").with_kind(Commit);
-        self.run(op, async move {
-            commit::commit(self, leases, batches, LockPolicy::Skip).await
-        })
+    #[operation("commit", Commit, name = "commit")]
+    pub async fn try_commit(
+        &self,
+        leases: &[Lease],
+        batches: &[SpaceBatch],
+    ) -> StoreResult<Vec<Result<(), BatchError>>> {
+        commit::commit(self, leases, batches, LockPolicy::Skip).await
     }
 
     /// Looks up the stored data that an inbound batch refers to: versions, the current version of
