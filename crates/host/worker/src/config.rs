@@ -29,6 +29,9 @@ pub struct WorkerConfig {
     pub spool_folder: Option<PathBuf>,
     /// The most bytes in `spool_folder`. It is not used if they are fewer than `file_memory`.
     pub spool_bytes: usize,
+    /// The percentage of its volume that the spool leaves free. The database may share the volume,
+    /// and the kubelet evicts other pods once less than 15% is free.
+    pub spool_free_percent: u8,
     /// Memory budget for file downloads, in bytes. A download that gets none is slower.
     pub download_memory: usize,
     /// Capacity of the small-file cache, in bytes.
@@ -120,6 +123,7 @@ impl Default for WorkerConfig {
             file_memory: 128 << 20,
             spool_folder: None,
             spool_bytes: 4 << 30,
+            spool_free_percent: 15,
             download_memory: 96 << 20,
             file_cache_bytes: 32 << 20,
             memory_wait_timeout: Duration::from_secs(45),

@@ -93,7 +93,7 @@ impl PartBuffers {
         let memory = config.file_memory - usize::from(has_short_parts) * SHORT_PART_MEMORY - cache;
         PartBuffers {
             memory: Arc::new(UploadBudget::new(memory, metrics)),
-            spool: folder.map(|folder| (Spool::new(folder), slots)),
+            spool: folder.map(|folder| (Spool::new(folder, config.spool_free_percent), slots)),
             short_parts: has_short_parts.then(|| FileMemory::for_uploads(SHORT_PART_MEMORY, PART)),
             cache: Arc::new(Semaphore::new(cache)),
             metrics: metrics.clone(),
@@ -115,8 +115,7 @@ impl PartBuffers {
         if let (SizeClass::MultiChunk, Some((spool, slots))) = (class, &self.spool) {
             let on_wait = || self.metrics.count(Metric::Limited("spool_size"));
             let reserve = |claimant| slots.reserve(claimant, PART, on_wait);
-            let reservation = as_current_claimant(account, reserve).await?;
-            match spool.take_slot(reservation).await {
+            match spool.take_slot(as_current_claimant(account, reserve)).await {
                 Some(slot) => {
                     return Some(PartBuffer::Spooled(slot, CachedChunks::new(&self.cache)));
                 }
@@ -208,7 +207,7 @@ mod tests {
     #[tokio::test]
     async fn a_part_is_whole_wherever_its_chunks_wait_and_gives_its_cache_back() {
         let folder = tempfile::tempdir().unwrap();
-        let spool = Spool::new(folder.path().into());
+        let spool = Spool::new(folder.path().into(), 0);
         let mut random = StdRng::seed_from_u64(1);
         for _ in 0..100 {
             let room = random.random_range(..3_000_usize);

@@ -2,6 +2,9 @@
 //!
 //! All parts share one file without a name, so the spool takes one descriptor, and vanishes with
 //! its last part or with the process. Nothing is synced, because a device sends a lost part again.
+//!
+//! The spool *rests* for a while after its disk has failed, hung or become too full. No part waits
+//! for a spool that rests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -14,7 +17,8 @@ use std::time::{Duration, Instant};
 use crc_fast::CrcAlgorithm;
 use parking_lot::Mutex;
 use rows::FILE_PART_BYTES;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::timeout;
 
 use crate::accounts::Reservation;
 
@@ -34,9 +38,11 @@ const MAX_TIME_IN_CACHE: Duration = Duration::from_secs(2);
 /// The spool's file, divided into slots of one part.
 pub(super) struct Spool {
     folder: PathBuf,
+    /// The percentage of the volume that stays free.
+    free_percent: u8,
     /// Only blocking threads lock it.
     slots: Mutex<Slots>,
-    failed_at: Mutex<Option<Instant>>,
+    failed_at: watch::Sender<Option<Instant>>,
     operations: Arc<Semaphore>,
 }
 
@@ -52,6 +58,8 @@ struct Slots {
 pub(crate) struct Slot {
     place: Option<Arc<Place>>,
     spool: Arc<Spool>,
+    /// No disk operation holds this, because one that hangs would keep the payer's share full.
+    reservation: Option<Reservation>,
 }
 
 /// The operations in flight share this, so that no other part gets the place before they end.
@@ -63,42 +71,51 @@ struct Place {
     /// The length and checksum of each chunk, by offset. Without a sync, a failed write may show
     /// only as wrong bytes.
     chunks: Mutex<BTreeMap<u64, (usize, u64)>>,
-    _reservation: Reservation,
 }
 
 impl Spool {
-    pub(super) fn new(folder: PathBuf) -> Arc<Spool> {
+    pub(super) fn new(folder: PathBuf, free_percent: u8) -> Arc<Spool> {
         Arc::new(Spool {
             folder,
+            free_percent,
             slots: Mutex::default(),
-            failed_at: Mutex::default(),
+            failed_at: watch::Sender::new(None),
             operations: Arc::new(Semaphore::new(MAX_OPERATIONS)),
         })
     }
 
-    /// Takes a slot, which keeps `reservation`. `None` if the disk is too full, or has failed.
-    pub(super) async fn take_slot(self: &Arc<Self>, reservation: Reservation) -> Option<Slot> {
-        let failed_at = *self.failed_at.lock();
-        if failed_at.is_some_and(|at| at.elapsed() < REST_AFTER_FAILURE) {
-            return None;
+    /// Waits for `reservation`, and takes a slot that keeps it. `None` if the disk is too full, or
+    /// as soon as the spool rests.
+    pub(super) async fn take_slot(
+        self: &Arc<Self>,
+        reservation: impl Future<Output = Option<Reservation>>,
+    ) -> Option<Slot> {
+        let take = async {
+            let reservation = reservation.await?;
+            let spool = Arc::clone(self);
+            let mut slot = self.run(move || spool.allocate()).await??;
+            slot.reservation = Some(reservation);
+            Some(slot)
+        };
+        let mut failed_at = self.failed_at.subscribe();
+        tokio::select! {
+            biased;
+            _ = failed_at.wait_for(|failed_at| is_resting(*failed_at)) => None,
+            slot = take => slot,
         }
-        let spool = Arc::clone(self);
-        self.run(move || spool.allocate(reservation)).await?
     }
 
-    fn allocate(self: Arc<Self>, reservation: Reservation) -> io::Result<Option<Slot>> {
+    fn allocate(self: Arc<Self>) -> io::Result<Option<Slot>> {
         let mut slots = self.slots.lock();
         let file = match &slots.file {
             Some(file) => Arc::clone(file),
             None => Arc::new(tempfile::tempfile_in(&self.folder)?),
         };
 
-        // The database and the bucket may share the disk, so the spool takes at most half of the
-        // space that it would otherwise have beyond their reserve.
+        // The parts that have a slot must be able to finish too.
         let written = file.metadata()?.blocks() * 512;
-        let room = durable_fs::room_for_data(&file).saturating_add(written);
         let taken = slots.count - slots.free.len() as u64;
-        if (taken + 1) * FILE_PART_BYTES > room / 2 {
+        if (taken + 1) * FILE_PART_BYTES > self.room(&file).saturating_add(written) {
             return Ok(None);
         }
 
@@ -111,12 +128,18 @@ impl Spool {
             index,
             since: Instant::now(),
             chunks: Mutex::default(),
-            _reservation: reservation,
         };
         Ok(Some(Slot {
             place: Some(Arc::new(place)),
             spool: Arc::clone(&self),
+            reservation: None,
         }))
+    }
+
+    /// The bytes that the spool may still write. One part is kept back for the writes that run at
+    /// the same time, here and in other workers.
+    fn room(&self, file: &File) -> u64 {
+        durable_fs::room_beyond_percent(file, self.free_percent).saturating_sub(FILE_PART_BYTES)
     }
 
     /// Runs a disk operation. A failure or a timeout makes the spool rest.
@@ -124,15 +147,15 @@ impl Spool {
         &self,
         operation: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> Option<T> {
-        let report = |error: &io::Error| {
-            let previous = self.failed_at.lock().replace(Instant::now());
-            if previous.is_none_or(|at| at.elapsed() >= REST_AFTER_FAILURE) {
-                tracing::warn!(%error, "cannot use `files.spool-folder`, so uploads wait in memory");
-            }
-        };
-        let outcome = tokio::time::timeout(OPERATION_TIMEOUT, self.on_thread(operation)).await;
+        let outcome = timeout(OPERATION_TIMEOUT, self.on_thread(operation)).await;
         let outcome = outcome.unwrap_or_else(|_| Some(Err(io::ErrorKind::TimedOut.into())));
-        outcome?.inspect_err(report).ok()
+        outcome?.inspect_err(|error| self.rest(error)).ok()
+    }
+
+    fn rest(&self, error: &io::Error) {
+        if !is_resting(self.failed_at.send_replace(Some(Instant::now()))) {
+            tracing::warn!(%error, "cannot use `files.spool-folder`, so uploads wait in memory");
+        }
     }
 
     /// `None` if the runtime is shutting down.
@@ -153,7 +176,12 @@ impl Slot {
     /// Writes a chunk at byte `offset` of the part. Returns whether that succeeded.
     pub(super) async fn write(&self, offset: u64, pieces: Vec<Vec<u8>>) -> bool {
         let write = move |place: &Place| {
+            // Other workers and programs may have filled the volume since the part got its slot.
             let chunk = pieces.concat();
+            if place.spool.room(&place.file) < chunk.len() as u64 {
+                return Err(io::Error::other("its disk has too little free space"));
+            }
+
             place.file.write_all_at(&chunk, place.start() + offset)?;
             let summary = (chunk.len(), checksum(&chunk));
             place.chunks.lock().insert(offset, summary);
@@ -195,12 +223,24 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        // Discarding may wait for the disk.
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let spool = Arc::clone(&self.spool);
-            let place = self.place.take();
-            runtime.spawn(async move { spool.on_thread(move || drop(place)).await });
-        }
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else {
+            return;
+        };
+
+        // Discarding may wait for the disk. It has a task of its own, because a timeout that
+        // cancelled it would drop the place on a thread of the runtime.
+        let spool = Arc::clone(&self.spool);
+        let place = self.place.take();
+        let discard = runtime.spawn(async move { spool.on_thread(move || drop(place)).await });
+
+        let spool = Arc::clone(&self.spool);
+        let reservation = self.reservation.take();
+        runtime.spawn(async move {
+            if timeout(OPERATION_TIMEOUT, discard).await.is_err() {
+                spool.rest(&io::ErrorKind::TimedOut.into());
+            }
+            drop(reservation);
+        });
     }
 }
 
@@ -221,6 +261,10 @@ impl Drop for Place {
     }
 }
 
+fn is_resting(failed_at: Option<Instant>) -> bool {
+    failed_at.is_some_and(|failed_at| failed_at.elapsed() < REST_AFTER_FAILURE)
+}
+
 fn checksum(bytes: &[u8]) -> u64 {
     crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes)
 }
@@ -231,25 +275,31 @@ pub(super) mod tests {
     use rand::rngs::StdRng;
     use rand::{RngExt, SeedableRng};
     use testkit::eventually;
+    use testkit::small_disk::SmallDisk;
 
     use super::*;
     use crate::accounts::{Claimant, FileMemory};
+    use crate::config::WorkerConfig;
     use crate::scheduling::PayerId;
 
+    const CLAIMANT: Claimant = Claimant {
+        payer: PayerId(1),
+        is_personal: true,
+        is_free: false,
+    };
+
     pub(in crate::files) async fn take_slot(spool: &Arc<Spool>) -> Option<Slot> {
-        let claimant = Claimant {
-            payer: PayerId(1),
-            is_personal: true,
-            is_free: false,
-        };
-        let reservation = FileMemory::for_downloads(1).try_reserve(claimant, 1);
-        spool.take_slot(reservation.unwrap()).await
+        take_slot_of(spool, &FileMemory::for_downloads(1)).await
+    }
+
+    async fn take_slot_of(spool: &Arc<Spool>, share: &FileMemory) -> Option<Slot> {
+        spool.take_slot(share.reserve(CLAIMANT, 1, || ())).await
     }
 
     #[tokio::test]
     async fn each_part_reads_back_its_own_chunks_and_the_last_takes_the_file_with_it() {
         let folder = tempfile::tempdir().unwrap();
-        let spool = Spool::new(folder.path().into());
+        let spool = Spool::new(folder.path().into(), 0);
         let mut random = StdRng::seed_from_u64(1);
         let mut parts: Vec<(Slot, BTreeMap<u64, Vec<u8>>)> = Vec::new();
 
@@ -279,7 +329,7 @@ pub(super) mod tests {
     #[tokio::test]
     async fn a_disk_that_hangs_fails_a_write_and_the_spool_rests() {
         let folder = tempfile::tempdir().unwrap();
-        let spool = Spool::new(folder.path().into());
+        let spool = Spool::new(folder.path().into(), 0);
         let slot = take_slot(&spool).await.unwrap();
 
         let threads = spool.operations.acquire_many(MAX_OPERATIONS as u32).await;
@@ -291,9 +341,94 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
+    async fn no_part_waits_for_a_full_share_of_a_disk_that_hangs() {
+        for notices in ["write", "read", "discard"] {
+            let folder = tempfile::tempdir().unwrap();
+            let spool = Spool::new(folder.path().into(), 0);
+            let share = FileMemory::for_downloads(1);
+            let mut slot = take_slot_of(&spool, &share).await;
+
+            let _threads = spool.operations.acquire_many(MAX_OPERATIONS as u32).await;
+            tokio::time::pause();
+            let early = timeout(2 * OPERATION_TIMEOUT, take_slot_of(&spool, &share));
+            let notice = async {
+                match (notices, &slot) {
+                    ("write", Some(slot)) => assert!(!slot.write(0, vec![vec![1]]).await),
+                    ("read", Some(slot)) => assert_eq!(slot.read().await, None),
+                    _ => slot = None,
+                }
+            };
+            let (early, ()) = tokio::join!(biased; early, notice);
+            assert!(matches!(early, Ok(None)), "{notices}");
+
+            let late = timeout(Duration::ZERO, take_slot_of(&spool, &share)).await;
+            assert!(matches!(late, Ok(None)), "{notices}");
+            tokio::time::resume();
+        }
+    }
+
+    /// Otherwise the payer would wait again once the rest is over.
+    #[tokio::test]
+    async fn a_disk_that_hangs_does_not_keep_a_dropped_slots_share() {
+        let folder = tempfile::tempdir().unwrap();
+        let spool = Spool::new(folder.path().into(), 0);
+        let share = FileMemory::for_downloads(1);
+        let slot = take_slot_of(&spool, &share).await.unwrap();
+
+        let threads = spool.operations.acquire_many(MAX_OPERATIONS as u32).await;
+        tokio::time::pause();
+        drop(slot);
+        let freed = timeout(2 * OPERATION_TIMEOUT, share.reserve(CLAIMANT, 1, || ())).await;
+        assert!(matches!(freed, Ok(Some(_))));
+
+        tokio::time::resume();
+        drop(threads);
+        eventually!(spool.slots.lock().file.is_none());
+    }
+
+    #[tokio::test]
+    #[ignore = "needs root"]
+    async fn no_write_leaves_less_than_15_percent_of_a_shared_volume_free_as_root() {
+        const MIB: usize = 1 << 20;
+        let percent = WorkerConfig::default().spool_free_percent;
+        for seed in 0..12 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let folder = tempfile::tempdir().unwrap();
+            let disk = SmallDisk::mount(folder.path().join("disk"), 60);
+            let volume = File::open(disk.outside_path()).unwrap();
+            let free = || durable_fs::room_beyond_percent(&volume, 0) as usize;
+
+            // Up to four workers take all the slots that they can, before any of them writes.
+            let mut parts = Vec::new();
+            for _ in 0..=seed % 4 {
+                let spool = Spool::new(disk.outside_path(), percent);
+                while let Some(slot) = take_slot(&spool).await {
+                    parts.push((slot, 0));
+                }
+            }
+            let other_data = vec![1; random.random_range(..3_usize) * 15 * MIB];
+            std::fs::write(disk.outside_path().join("other"), other_data).unwrap();
+
+            let mut finished = Vec::new();
+            while !parts.is_empty() {
+                let index = random.random_range(..parts.len());
+                let (slot, offset) = &mut parts[index];
+                let is_kept = slot.write(*offset, vec![vec![1; MIB]]).await;
+                *offset += MIB as u64;
+                assert!(free() >= 9 * MIB, "seed {seed}");
+                assert!(is_kept || free() < 16 * MIB, "seed {seed}");
+                if !is_kept || *offset == FILE_PART_BYTES {
+                    // The part keeps its bytes, as if the bucket were slow.
+                    finished.push(parts.swap_remove(index));
+                }
+            }
+        }
+    }
+
+    #[tokio::test]
     async fn a_changed_chunk_is_not_returned_and_the_spool_rests() {
         let folder = tempfile::tempdir().unwrap();
-        let spool = Spool::new(folder.path().into());
+        let spool = Spool::new(folder.path().into(), 0);
         let slot = take_slot(&spool).await.unwrap();
         assert!(slot.write(0, vec![vec![1; 100]]).await);
 

@@ -37,6 +37,8 @@ fn config() -> WorkerConfig {
 fn config_with_spool() -> WorkerConfig {
     WorkerConfig {
         spool_folder: Some(std::env::temp_dir()),
+        // The tests must also pass on a machine whose disk is nearly full.
+        spool_free_percent: 0,
         ..config()
     }
 }

@@ -29,7 +29,7 @@ table! {
         pub spool_folder: Option<PathBuf>,
 
         /// Maximum size of the spool. Each device that uploads a large file takes 5MiB, and further
-        /// uploads wait. The spool also leaves half of the disk's free space. A size below
+        /// uploads wait. The spool also leaves 15% of its disk free. A size below
         /// `files.upload-memory` turns it off
         #[arg(
             value_name = "SIZE",

@@ -135,7 +135,7 @@ async fn uploads_use_memory_if_the_spool_cannot_be_written() {
     assert_eq!(fixture.host.limit_hits("spool_disk"), 1);
 }
 
-/// A disk of 32 MiB, of which 2 are the database's reserve, and a worker that spools to it.
+/// A disk of 32 MiB, and a worker that spools to it.
 async fn start_on_small_disk(files: &[Vec<u8>]) -> (Fixture, SmallDisk) {
     let folder = tempfile::tempdir().unwrap();
     let disk = SmallDisk::mount(folder.path().join("spool"), 32);
@@ -150,9 +150,9 @@ async fn start_on_small_disk(files: &[Vec<u8>]) -> (Fixture, SmallDisk) {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn the_spool_takes_half_of_a_disks_room_as_root() {
+async fn the_spool_leaves_15_percent_of_a_disk_and_one_part_as_root() {
     let (mut fixture, _disk) = start_on_small_disk(&[]).await;
-    stall_uploads(&mut fixture.host, 5).await;
+    stall_uploads(&mut fixture.host, 6).await;
     eventually_eq!(fixture.host.limit_hits("spool_disk"), 2);
 }
 
