@@ -143,6 +143,15 @@ fn doctor_warns_of_a_spool_folder_that_is_missing() {
 }
 
 #[test]
+fn doctor_warns_of_a_worker_whose_spool_is_off() {
+    let folder = tempfile::tempdir().unwrap();
+    let spool = format!("--files-spool-folder={}", folder.path().display());
+    let flags = [&spool, "--files-spool-size=0"];
+    let text = doctor(&folder.path().join("data"), &flags, &[]);
+    assert!(text.contains("warn  spool          it is off"), "{text}");
+}
+
+#[test]
 fn a_check_that_blocks_times_out() {
     let data = tempfile::tempdir().unwrap();
     let pipe = data.path().join("pipe");

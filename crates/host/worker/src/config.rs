@@ -1,6 +1,6 @@
 //! Worker configuration.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -81,6 +81,13 @@ pub struct WorkerConfig {
 }
 
 impl WorkerConfig {
+    /// The folder of the spool, or `None` if there is no spool. One that is smaller than the memory
+    /// is not used, because it would take fewer uploads at once.
+    pub fn spool(&self) -> Option<&Path> {
+        let is_useful = self.spool_bytes >= self.file_memory.max(rows::FILE_PART_BYTES as usize);
+        self.spool_folder.as_deref().filter(|_| is_useful)
+    }
+
     /// The maximum healthy age of an unflushed commit. A commit can wait `flush_after` on a shard's
     /// previous owner and again on its next owner, and the flush itself may take a minute.
     pub fn max_flush_lag(&self) -> Duration {

@@ -83,9 +83,7 @@ impl CachedChunks {
 
 impl PartBuffers {
     pub(crate) fn new(config: &WorkerConfig, metrics: &WorkerMetrics) -> PartBuffers {
-        // A smaller spool would take fewer uploads at once than the memory does.
-        let is_useful = config.spool_bytes >= config.file_memory.max(PART);
-        let folder = config.spool_folder.clone().filter(|_| is_useful);
+        let folder = config.spool();
         let slots = FileMemory::for_uploads(config.spool_bytes, PART);
         let has_short_parts = folder.is_some() && config.file_memory >= 4 * SHORT_PART_MEMORY;
         let has_cache = folder.is_some() && config.file_memory >= 6 * CACHE_BYTES;
@@ -93,7 +91,8 @@ impl PartBuffers {
         let memory = config.file_memory - usize::from(has_short_parts) * SHORT_PART_MEMORY - cache;
         PartBuffers {
             memory: Arc::new(UploadBudget::new(memory, metrics)),
-            spool: folder.map(|folder| (Spool::new(folder, config.spool_free_percent), slots)),
+            spool: folder
+                .map(|folder| (Spool::new(folder.into(), config.spool_free_percent), slots)),
             short_parts: has_short_parts.then(|| FileMemory::for_uploads(SHORT_PART_MEMORY, PART)),
             cache: Arc::new(Semaphore::new(cache)),
             metrics: metrics.clone(),

@@ -1,8 +1,8 @@
 //! Checks the settings, the running process, its ports and its certificates.
 
+use std::fs::File;
 use std::io::ErrorKind;
 use std::ops::Range;
-use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
 use server::applied_settings;
@@ -29,18 +29,46 @@ pub(super) fn check_configuration(loaded: &LoadedConfig) -> Result<Finding> {
     })
 }
 
-/// Checks a folder that the operator has chosen for the spool.
-pub(super) fn check_spool(folder: &Path) -> Finding {
+/// Warns if a worker's uploads would wait in memory, where a few dozen slow ones delay all others.
+pub(super) fn check_spool(config: &Config) -> Finding {
+    let in_memory = |cause: &str, remedy: &str| {
+        Finding::Warn(format!("{cause}, so slow uploads take memory: {remedy}"))
+    };
+    let worker = config.worker();
+    if worker.spool_folder.is_none() {
+        return in_memory(
+            "there is none",
+            "set `files.spool-folder` to a folder on a disk",
+        );
+    }
+    let Some(folder) = worker.spool() else {
+        return in_memory(
+            "it is off",
+            "set `files.spool-size` to at least `files.upload-memory`",
+        );
+    };
+
+    // The host creates its data folder, but no other.
     let name = folder.display();
-    if !folder.is_dir() || data_folder::check_writable(folder).is_err() {
-        Finding::Warn(format!(
-            "{name} is not a writable folder, so slow uploads take memory: correct \
-             `files.spool-folder`"
-        ))
+    let is_missing = !folder.is_dir() && folder != config.data;
+    let percent = worker.spool_free_percent;
+    let room = File::open(folder).map(|folder| durable_fs::room_beyond_percent(folder, percent));
+    if is_missing || data_folder::check_writable(folder).is_err() {
+        in_memory(
+            &format!("{name} is not a writable folder"),
+            "correct `files.spool-folder`",
+        )
     } else if durable_fs::is_in_memory(folder) {
         Finding::Warn(format!(
             "{name} takes memory that no budget counts: move `files.spool-folder` to a disk"
         ))
+    } else if room.is_ok_and(|room| room < worker.file_memory as u64) {
+        in_memory(
+            &format!(
+                "the disk of {name} has little room beyond the {percent}% that must stay free"
+            ),
+            "make room, or set `files.spool-folder`",
+        )
     } else {
         Finding::Ok(format!("uploads wait in {name}"))
     }

@@ -121,8 +121,12 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
                 }
             }
             report.line("ports", check_ports(&loaded.config, &host))?;
-            if let Some(folder) = &loaded.config.files.spool_folder {
-                report.line("spool", Ok(check_spool(folder)))?;
+            if loaded.config.role.has_worker() {
+                // The spool must be larger than a budget that follows the memory limit.
+                let mut fitted = loaded.clone();
+                let _ = fitted.fit(Resources::detect());
+                let checked = with_timeout(async move { Ok(check_spool(&fitted.config)) });
+                report.line("spool", checked.await)?;
             }
             if let Ok(Some(source)) = loaded.config.certificate_source() {
                 let url = loaded.config.hosting.url.as_deref();

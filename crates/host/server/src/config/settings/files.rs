@@ -1,12 +1,15 @@
 //! The table `[files]`: budgets and quotas for file attachments (05 §16.6).
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use units::format_size;
 use worker::WorkerConfig;
 
 use super::Config;
-use crate::storage::data_folder::nearest_existing;
+use crate::storage::data_folder::{check_writable, nearest_existing};
+
+/// The system's folder for large temporary files. `/tmp` is often in memory, or a small volume.
+const TEMPORARY_FOLDER: &str = "/var/tmp";
 
 table! {
     /// Budgets and quotas for files.
@@ -23,8 +26,8 @@ table! {
         pub upload_memory: u64,
 
         /// Existing folder on a disk, in which uploads wait until a part of 5MiB is complete. They
-        /// use memory while that disk is full or fails [default: the data folder, unless it is
-        /// unused or on tmpfs]
+        /// use memory while that disk is full or fails [default: the data folder, or /var/tmp if
+        /// that is unused; none on tmpfs]
         #[arg(value_name = "FOLDER")]
         pub spool_folder: Option<PathBuf>,
 
@@ -61,9 +64,13 @@ impl Config {
     /// The folder of the spool, if there is one.
     pub(crate) fn spool_folder(&self) -> Option<PathBuf> {
         self.files.spool_folder.clone().or_else(|| {
-            let has_disk =
-                !self.is_stateless() && !durable_fs::is_in_memory(nearest_existing(&self.data));
-            has_disk.then(|| self.data.clone())
+            let folder = if self.is_stateless() {
+                let temporary = Path::new(TEMPORARY_FOLDER);
+                (temporary.is_dir() && check_writable(temporary).is_ok()).then_some(temporary)?
+            } else {
+                &self.data
+            };
+            (!durable_fs::is_in_memory(nearest_existing(folder))).then(|| folder.to_owned())
         })
     }
 }
@@ -71,4 +78,26 @@ impl Config {
 fn default_download_memory() -> u64 {
     let defaults = WorkerConfig::default();
     (defaults.download_memory + defaults.file_cache_bytes) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_without_a_data_folder_spools_to_the_systems_disk_unless_told_otherwise() {
+        let mut config = Config::default();
+        config.store.url_file = Some("store-url".into());
+        config.bucket.url = Some("s3://bucket".parse().unwrap());
+        config.host_key = Some("host.key".into());
+        assert!(config.is_stateless());
+
+        let temporary = Path::new("/var/tmp");
+        let is_usable =
+            tempfile::tempfile_in(temporary).is_ok() && !durable_fs::is_in_memory(temporary);
+        assert_eq!(config.worker().spool(), is_usable.then_some(temporary));
+
+        config.files.spool_folder = Some("/spool".into());
+        assert_eq!(config.worker().spool(), Some(Path::new("/spool")));
+    }
 }
