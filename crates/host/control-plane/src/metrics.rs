@@ -1,6 +1,6 @@
 //! Metrics for money and mail.
 
-use instrumentation::{Registry, gauge_value};
+use instrumentation::gauge_value;
 use minca_hosting::billing::Entry;
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec};
 
@@ -30,76 +30,45 @@ const FAULT_CAUSES: &[&str] = &[
 ];
 pub(crate) const SKIPPED_BLOCKS: &str = "skipped_blocks";
 
-/// The billing metrics of one process. Clones share their values.
-#[derive(Clone, Debug)]
-pub struct BillingMetrics {
-    mails: IntCounterVec,
-    checkouts: IntCounterVec,
-    webhooks: IntCounterVec,
-    cents: IntCounterVec,
-    reconciliations: IntCounterVec,
-    differences: IntCounterVec,
-    unmatched_transfers: IntGauge,
-    chain_lag: IntGauge,
-    scan_faults: IntGaugeVec,
+instrumentation::metrics! {
+    /// The billing metrics of one process. Clones share their values.
+    #[derive(Clone, Debug)]
+    pub struct BillingMetrics in registry {
+        /// Attempts to send a mail. Rejected means that the mailbox does not exist. A failed
+        /// reminder is retried.
+        mails: IntCounterVec = "minca_host_mails_total" {
+            kind: MAIL_KINDS, outcome: MAIL_OUTCOMES,
+        },
+        /// Requests to the payment provider for a checkout page.
+        checkouts: IntCounterVec = "minca_host_checkouts_total" { outcome: CHECKOUT_OUTCOMES },
+        /// Payment webhooks. Unverified ones have a bad or stale signature, invalid ones an
+        /// unusable amount, currency or id, and failed ones await the provider's retry.
+        webhooks: IntCounterVec = "minca_host_webhooks_total" { outcome: WEBHOOK_OUTCOMES },
+        /// The amounts of ledger entries, in US cents. A debit is a negative credit by the
+        /// operator.
+        cents: IntCounterVec = "minca_host_ledger_cents_total" { kind: MONETARY_KINDS },
+        /// Comparisons of the ledgers with the payment provider's records.
+        reconciliations: IntCounterVec = "minca_host_reconciliations_total" {
+            outcome: ["ok", "failed"],
+        },
+        /// Records of the payment provider that the ledgers lacked. A missed one had no webhook and
+        /// was added. An invalid one cannot be applied, and counts every time.
+        differences: IntCounterVec = "minca_host_reconciliation_differences_total" {
+            kind: ["missed", "invalid"],
+        },
+        /// Wallet transfers of at least $1 that match no invoice and wait for an operator. Only the
+        /// leader reports them.
+        unmatched_transfers: IntGauge = "minca_host_wallet_unmatched_transfers",
+        /// The age of the block up to which the host has read the chain. Only the leader reports
+        /// it.
+        chain_lag: IntGauge = "minca_host_wallet_lag_seconds",
+        /// 1 while a read of the chain fails for this cause, or has skipped blocks. Only the leader
+        /// reports it.
+        scan_faults: IntGaugeVec = "minca_host_wallet_scan_fault" { cause: FAULT_CAUSES },
+    }
 }
 
 impl BillingMetrics {
-    /// Creates the metrics in `registry`.
-    ///
-    /// # Errors
-    /// If they are already registered there.
-    pub fn register(registry: &Registry) -> prometheus::Result<BillingMetrics> {
-        Ok(BillingMetrics {
-            mails: registry.counters(
-                "minca_host_mails_total",
-                "Attempts to send a mail. Rejected means that the mailbox does not exist. A failed reminder is retried.",
-                &[("kind", MAIL_KINDS), ("outcome", MAIL_OUTCOMES)],
-            )?,
-            checkouts: registry.counters(
-                "minca_host_checkouts_total",
-                "Requests to the payment provider for a checkout page.",
-                &[("outcome", CHECKOUT_OUTCOMES)],
-            )?,
-            webhooks: registry.counters(
-                "minca_host_webhooks_total",
-                "Payment webhooks. Unverified ones have a bad or stale signature, invalid ones an \
-                 unusable amount, currency or id, and failed ones await the provider's retry.",
-                &[("outcome", WEBHOOK_OUTCOMES)],
-            )?,
-            cents: registry.counters(
-                "minca_host_ledger_cents_total",
-                "The amounts of ledger entries, in US cents. A debit is a negative credit by the operator.",
-                &[("kind", MONETARY_KINDS)],
-            )?,
-            reconciliations: registry.counters(
-                "minca_host_reconciliations_total",
-                "Comparisons of the ledgers with the payment provider's records.",
-                &[("outcome", &["ok", "failed"])],
-            )?,
-            differences: registry.counters(
-                "minca_host_reconciliation_differences_total",
-                "Records of the payment provider that the ledgers lacked. A missed one had no \
-                 webhook and was added. An invalid one cannot be applied, and counts every time.",
-                &[("kind", &["missed", "invalid"])],
-            )?,
-            unmatched_transfers: registry.gauge(
-                "minca_host_wallet_unmatched_transfers",
-                "Wallet transfers of at least $1 that match no invoice and wait for an operator. Only the \
-                 leader reports them.",
-            )?,
-            chain_lag: registry.gauge(
-                "minca_host_wallet_lag_seconds",
-                "The age of the block up to which the host has read the chain. Only the leader reports it.",
-            )?,
-            scan_faults: registry.gauges(
-                "minca_host_wallet_scan_fault",
-                "1 while a read of the chain fails for this cause, or has skipped blocks. Only the leader reports it.",
-                &[("cause", FAULT_CAUSES)],
-            )?,
-        })
-    }
-
     /// Counts a reconciliation. `found` has the numbers of missed and of invalid records, or is
     /// `None` if the reconciliation failed.
     pub(crate) fn record_reconciliation(&self, found: Option<(u64, u64)>) {

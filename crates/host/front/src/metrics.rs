@@ -2,9 +2,9 @@
 
 use crate::mailbox::metrics::MailboxMetrics;
 use crate::websocket::close_codes;
-use instrumentation::{GaugeGuard, OperationMetrics, Registry};
+use instrumentation::{GaugeGuard, OperationMetrics};
 use prometheus::{
-    CounterVec, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
+    CounterVec, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec,
 };
 use std::time::Duration;
 
@@ -118,199 +118,123 @@ const LIMITS: &[&str] = &[
     "send_timeout",
 ];
 
-/// A front-end's metrics, described by their help texts. Clones share their values.
-#[derive(Clone, Debug)]
-pub struct FrontMetrics {
-    pub handshakes: IntCounterVec,
-    pub handshake_duration: Histogram,
-    pub waiting_handshakes: IntGauge,
-    pub sockets: IntGaugeVec,
-    pub sockets_limit: IntGauge,
-    pub detached_sockets: IntGauge,
-    pub reattachments: IntCounterVec,
-    pub abandoned_writes: IntCounterVec,
-    pub parked_sockets: IntGauge,
-    pub wakeups: IntCounterVec,
-    pub admission_requests: IntGaugeVec,
-    pub closes: IntCounterVec,
-    pub forced_redials: IntCounterVec,
-    pub messages: IntCounterVec,
-    pub socket_bytes: IntCounterVec,
-    pub message_memory: IntGauge,
-    pub message_memory_limit: IntGauge,
-    pub limit_hits: IntCounterVec,
-    pub paced: CounterVec,
-    pub http_requests: IntCounterVec,
-    pub http_duration: HistogramVec,
-    pub tls_handshake_failures: IntCounter,
-    pub link_sessions: IntGauge,
-    pub link_failures: IntCounterVec,
-    pub link_requests: OperationMetrics,
-    pub(crate) mailbox: MailboxMetrics,
-    pub(crate) bytes_in: IntCounter,
-    pub(crate) bytes_out: IntCounter,
+instrumentation::metrics! {
+    /// A front-end's metrics. Clones share their values.
+    #[derive(Clone, Debug)]
+    pub struct FrontMetrics in registry {
+        /// Connection attempts, including refused upgrades. The host is at fault for the results
+        /// unavailable, overloaded, shutdown and internal_error.
+        pub handshakes: IntCounterVec = "minca_host_handshakes_total" { result, fault },
+        /// Duration of admitted handshakes, excluding the wait for the client's hello.
+        pub handshake_duration: Histogram = "minca_host_handshake_duration_seconds",
+        /// Handshakes that have waited over a second for a worker.
+        pub waiting_handshakes: IntGauge = "minca_host_handshakes_waiting",
+        /// Current WebSockets, except the mailbox's.
+        pub sockets: IntGaugeVec = "minca_host_sockets" { state: ["handshake", "open", "closing"] },
+        /// Maximum number of WebSockets, in all states.
+        pub sockets_limit: IntGauge = "minca_host_sockets_limit",
+        /// Open WebSockets that have been without a worker for over a second.
+        pub detached_sockets: IntGauge = "minca_host_sockets_detached",
+        /// WebSockets that lost their worker, by outcome. Only the result attached keeps the socket
+        /// open. A busy socket was in the middle of an exchange, and an expired one found no owner
+        /// in time.
+        pub reattachments: IntCounterVec = "minca_host_reattachments_total" {
+            result: Reattachment::LABELS,
+        },
+        /// Messages from closed WebSockets that may contain writes, and that no worker is known to
+        /// have stored. Their devices send the writes again at their next sync, which has already
+        /// begun if the cause is superseded.
+        pub abandoned_writes: IntCounterVec = "minca_host_abandoned_writes_total" {
+            cause: Abandonment::LABELS,
+        },
+        /// Open WebSockets of quiet spaces, whose hellos the front-end answers itself.
+        pub parked_sockets: IntGauge = "minca_host_sockets_parked",
+        /// Parked WebSockets that needed their worker again, because the device sent a message or
+        /// because the space changed or was opened.
+        pub wakeups: IntCounterVec = "minca_host_socket_wakeups_total" {
+            cause: ["device", "space"],
+        },
+        /// Requests of handshakes and re-attachments. A queued request waits for its turn, a sent
+        /// one for the worker's answer, and a deferred one for an owner that can serve it.
+        pub admission_requests: IntGaugeVec = "minca_host_admission_requests" {
+            state: ["queued", "sent", "deferred"],
+        },
+        /// Closed WebSockets, by the close code that the host sent. The code is client if the
+        /// client closed first, and dropped if there was no close frame.
+        pub closes: IntCounterVec = "minca_host_socket_closes_total" {
+            code: ["other", "client", "dropped"],
+        },
+        /// WebSockets closed with code 4100, so that their apps ask for files again. A request was
+        /// delayed on its way, unserved by the host, or interrupted by a lost connection.
+        pub forced_redials: IntCounterVec = "minca_host_forced_redials_total" {
+            cause: RedialCause::LABELS,
+        },
+        /// WebSocket messages received.
+        pub messages: IntCounterVec = "minca_host_socket_messages_total" {
+            kind: ["binary", "text", "ping", "pong"],
+        },
+        /// Payload bytes of binary WebSocket messages.
+        pub socket_bytes: IntCounterVec = "minca_host_socket_bytes_total" {
+            direction: ["in", "out"],
+        },
+        /// Memory used by buffered inbound and outbound messages.
+        pub message_memory: IntGauge = "minca_host_message_memory_bytes",
+        /// Memory budget for buffered messages.
+        pub message_memory_limit: IntGauge = "minca_host_message_memory_limit_bytes",
+        /// Times a connection limit or timeout was enforced.
+        pub limit_hits: IntCounterVec = "minca_host_connection_limit_hits_total" { limit: LIMITS },
+        /// Time for which connections were slowed because the kernel's socket buffers were full.
+        /// The direction in waits for a worker, and out for the network.
+        pub paced: CounterVec = "minca_host_socket_paced_seconds_total" {
+            direction: ["in", "out"],
+        },
+        /// HTTP requests on the public port, including upgrades. The routes are peer, mailbox,
+        /// host, description, page, health, address_check, preflight and other.
+        pub http_requests: IntCounterVec = "minca_host_http_requests_total" {
+            route: ["host"], code: ["200", "500", "503"],
+        },
+        /// Time from request headers to response headers.
+        pub http_duration: HistogramVec = "minca_host_http_request_duration_seconds" { route },
+        /// TLS handshakes on the public port that timed out or failed, for example because the
+        /// client rejected the certificate.
+        pub tls_handshake_failures: IntCounter = "minca_host_tls_handshake_failures_total",
+        /// Open link sessions from this front-end to workers.
+        pub link_sessions: IntGauge = "minca_host_link_sessions",
+        /// Failed connection attempts and lost sessions to workers that own shards.
+        pub link_failures: IntCounterVec = "minca_host_link_failures_total" {
+            reason: ["connect", "lost"],
+        },
+        pub link_requests: OperationMetrics => OperationMetrics::register(
+            registry,
+            (
+                "minca_host_link_requests_total",
+                "Admission requests sent to workers. Errors are retried; some are normal while \
+                 shards move.",
+            ),
+            (
+                "minca_host_link_request_duration_seconds",
+                "Round-trip time of requests to workers. An admission may include opening the \
+                 space.",
+            ),
+            &["lookup", "admit", "watch"],
+        )?,
+        pub(crate) mailbox: MailboxMetrics => MailboxMetrics::register(registry)?,
+        pub(crate) bytes_in: IntCounter => socket_bytes.with_label_values(&["in"]),
+        pub(crate) bytes_out: IntCounter => socket_bytes.with_label_values(&["out"]),
+    }
+    then Self::initialize;
 }
 
 impl FrontMetrics {
-    /// Creates and registers the metrics. Fails if a name is already registered.
-    pub fn register(registry: &Registry) -> prometheus::Result<Self> {
-        let socket_bytes = registry.counters(
-            "minca_host_socket_bytes_total",
-            "Payload bytes of binary WebSocket messages.",
-            &[("direction", &["in", "out"])],
-        )?;
-        let metrics = Self {
-            handshakes: registry.counters(
-                "minca_host_handshakes_total",
-                "Connection attempts, including refused upgrades. The host is at fault for the \
-                 results unavailable, overloaded, shutdown and internal_error.",
-                &[("result", &[]), ("fault", &[])],
-            )?,
-            handshake_duration: registry.latency(
-                "minca_host_handshake_duration_seconds",
-                "Duration of admitted handshakes, excluding the wait for the client's hello.",
-            )?,
-            waiting_handshakes: registry.gauge(
-                "minca_host_handshakes_waiting",
-                "Handshakes that have waited over a second for a worker.",
-            )?,
-            sockets: registry.gauges(
-                "minca_host_sockets",
-                "Current WebSockets, except the mailbox's.",
-                &[("state", &["handshake", "open", "closing"])],
-            )?,
-            sockets_limit: registry.gauge(
-                "minca_host_sockets_limit",
-                "Maximum number of WebSockets, in all states.",
-            )?,
-            detached_sockets: registry.gauge(
-                "minca_host_sockets_detached",
-                "Open WebSockets that have been without a worker for over a second.",
-            )?,
-            reattachments: registry.counters(
-                "minca_host_reattachments_total",
-                "WebSockets that lost their worker, by outcome. Only the result attached keeps the \
-                 socket open. A busy socket was in the middle of an exchange, and an expired one found no \
-                 owner in time.",
-                &[("result", &Reattachment::LABELS)],
-            )?,
-            abandoned_writes: registry.counters(
-                "minca_host_abandoned_writes_total",
-                "Messages from closed WebSockets that may contain writes, and that no worker is known \
-                 to have stored. Their devices send the writes again at their next sync, which has \
-                 already begun if the cause is superseded.",
-                &[("cause", &Abandonment::LABELS)],
-            )?,
-            parked_sockets: registry.gauge(
-                "minca_host_sockets_parked",
-                "Open WebSockets of quiet spaces, whose hellos the front-end answers itself.",
-            )?,
-            wakeups: registry.counters(
-                "minca_host_socket_wakeups_total",
-                "Parked WebSockets that needed their worker again, because the device sent a \
-                 message or because the space changed or was opened.",
-                &[("cause", &["device", "space"])],
-            )?,
-            admission_requests: registry.gauges(
-                "minca_host_admission_requests",
-                "Requests of handshakes and re-attachments. A queued request waits for its turn, a \
-                 sent one for the worker's answer, and a deferred one for an owner that can serve it.",
-                &[("state", &["queued", "sent", "deferred"])],
-            )?,
-            closes: registry.counters(
-                "minca_host_socket_closes_total",
-                "Closed WebSockets, by the close code that the host sent. The code is client if \
-                 the client closed first, and dropped if there was no close frame.",
-                &[("code", &["other", "client", "dropped"])],
-            )?,
-            forced_redials: registry.counters(
-                "minca_host_forced_redials_total",
-                "WebSockets closed with code 4100, so that their apps ask for files again. A request \
-                 was delayed on its way, unserved by the host, or interrupted by a lost connection.",
-                &[("cause", &RedialCause::LABELS)],
-            )?,
-            messages: registry.counters(
-                "minca_host_socket_messages_total",
-                "WebSocket messages received.",
-                &[("kind", &["binary", "text", "ping", "pong"])],
-            )?,
-            bytes_in: socket_bytes.with_label_values(&["in"]),
-            bytes_out: socket_bytes.with_label_values(&["out"]),
-            socket_bytes,
-            message_memory: registry.gauge(
-                "minca_host_message_memory_bytes",
-                "Memory used by buffered inbound and outbound messages.",
-            )?,
-            message_memory_limit: registry.gauge(
-                "minca_host_message_memory_limit_bytes",
-                "Memory budget for buffered messages.",
-            )?,
-            limit_hits: registry.counters(
-                "minca_host_connection_limit_hits_total",
-                "Times a connection limit or timeout was enforced.",
-                &[("limit", LIMITS)],
-            )?,
-            paced: registry.add(CounterVec::new(
-                Opts::new(
-                    "minca_host_socket_paced_seconds_total",
-                    "Time for which connections were slowed because the kernel's socket buffers \
-                     were full. The direction in waits for a worker, and out for the network.",
-                ),
-                &["direction"],
-            )?)?,
-            http_requests: registry.counters(
-                "minca_host_http_requests_total",
-                "HTTP requests on the public port, including upgrades. The routes are peer, mailbox, \
-                 host, description, page, health, address_check, preflight and other.",
-                &[("route", &["host"]), ("code", &["200", "500", "503"])],
-            )?,
-            http_duration: registry.latencies(
-                "minca_host_http_request_duration_seconds",
-                "Time from request headers to response headers.",
-                &[("route", &[])],
-            )?,
-            tls_handshake_failures: registry.counter(
-                "minca_host_tls_handshake_failures_total",
-                "TLS handshakes on the public port that timed out or failed, for example because \
-                 the client rejected the certificate.",
-            )?,
-            mailbox: MailboxMetrics::register(registry)?,
-            link_sessions: registry.gauge(
-                "minca_host_link_sessions",
-                "Open link sessions from this front-end to workers.",
-            )?,
-            link_failures: registry.counters(
-                "minca_host_link_failures_total",
-                "Failed connection attempts and lost sessions to workers that own shards.",
-                &[("reason", &["connect", "lost"])],
-            )?,
-            link_requests: OperationMetrics::register(
-                registry,
-                (
-                    "minca_host_link_requests_total",
-                    "Admission requests sent to workers. Errors are retried; some are normal \
-                     while shards move.",
-                ),
-                (
-                    "minca_host_link_request_duration_seconds",
-                    "Round-trip time of requests to workers. An admission may include opening \
-                     the space.",
-                ),
-                &["lookup", "admit", "watch"],
-            )?,
-        };
-
+    /// Exports the known series that a list of values per label cannot express.
+    fn initialize(&self) {
         for HandshakeResult(result, fault) in HandshakeResult::ALL {
-            metrics.handshakes.with_label_values(&[result, fault]);
+            self.handshakes.with_label_values(&[result, fault]);
         }
         for (code, _) in close_codes::all() {
-            metrics.closes.with_label_values(&[code.to_string()]);
+            self.closes.with_label_values(&[code.to_string()]);
         }
-        for direction in ["in", "out"] {
-            metrics.record_pacing(direction, Duration::ZERO);
-        }
-        metrics.http_requests.with_label_values(&["peer", "101"]);
-        Ok(metrics)
+        self.http_requests.with_label_values(&["peer", "101"]);
     }
 
     /// A copy for the mailbox's sockets, which are reported separately.

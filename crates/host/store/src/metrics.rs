@@ -70,40 +70,27 @@ fn is_healthy(result: &StoreResult<()>) -> bool {
     matches!(result, Ok(_) | Err(Fenced | NotHosted | Deleting))
 }
 
-/// The metrics of the Postgres connection pool. Clones share their values.
-#[derive(Clone, Debug)]
-pub struct PoolMetrics {
-    pub(crate) in_use: IntGaugeVec,
-    pub(crate) limit: IntGaugeVec,
-    pub(crate) wait_duration: HistogramVec,
-    pub(crate) timeouts: IntCounterVec,
-}
+const POOLS: &[&str] = &["general", "coordination", "heartbeat"];
 
-impl PoolMetrics {
-    /// Creates and registers the metrics. Fails if a name is already registered.
-    pub fn register(registry: &Registry) -> prometheus::Result<PoolMetrics> {
-        let labels = [("pool", &["general", "coordination", "heartbeat"][..])];
-        Ok(PoolMetrics {
-            in_use: registry.gauges(
-                "minca_host_database_pool_connections_in_use",
-                "Postgres connections that are checked out.",
-                &labels,
-            )?,
-            limit: registry.gauges(
-                "minca_host_database_pool_connections_limit",
-                "Size of the Postgres connection pool.",
-                &labels,
-            )?,
-            wait_duration: registry.latencies(
-                "minca_host_database_pool_wait_duration_seconds",
-                "Time spent waiting for a free slot in the Postgres connection pool.",
-                &labels,
-            )?,
-            timeouts: registry.counters(
-                "minca_host_database_pool_timeouts_total",
-                "Operations that failed because no Postgres connection became free.",
-                &labels,
-            )?,
-        })
+instrumentation::metrics! {
+    /// The metrics of the Postgres connection pool. Clones share their values.
+    #[derive(Clone, Debug)]
+    pub struct PoolMetrics in registry {
+        /// Postgres connections that are checked out.
+        pub(crate) in_use: IntGaugeVec = "minca_host_database_pool_connections_in_use" {
+            pool: POOLS,
+        },
+        /// Size of the Postgres connection pool.
+        pub(crate) limit: IntGaugeVec = "minca_host_database_pool_connections_limit" {
+            pool: POOLS,
+        },
+        /// Time spent waiting for a free slot in the Postgres connection pool.
+        pub(crate) wait_duration: HistogramVec = "minca_host_database_pool_wait_duration_seconds" {
+            pool: POOLS,
+        },
+        /// Operations that failed because no Postgres connection became free.
+        pub(crate) timeouts: IntCounterVec = "minca_host_database_pool_timeouts_total" {
+            pool: POOLS,
+        },
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! No label or span field may contain a space id, a DID or a client address (08 §21).
 
+mod declaration;
 mod operation;
 mod registry;
 mod symptoms;
@@ -9,7 +10,7 @@ mod symptoms;
 use prometheus::IntGauge;
 
 pub use operation::{OperationMetrics, OperationTimer};
-pub use registry::{Description, Label, Registry};
+pub use registry::{Description, Label, Metric, Registry};
 pub use symptoms::{Evidence, Symptom, Symptoms};
 #[doc(hidden)]
 pub use tracing;

@@ -5,7 +5,7 @@ use std::time::Instant;
 use prometheus::{HistogramVec, IntCounterVec};
 use tracing::{Instrument, Span};
 
-use crate::{Registry, record_result};
+use crate::{Metric, Registry, record_result};
 
 /// A counter by `operation` and `result`, and a latency histogram by `operation`.
 #[derive(Clone, Debug)]
@@ -25,8 +25,8 @@ impl OperationMetrics {
         let operation = ("operation", operations);
         let result = ("result", &["ok", "error", "cancelled"][..]);
         Ok(OperationMetrics {
-            total: registry.counters(total.0, total.1, &[operation, result])?,
-            duration: registry.latencies(duration.0, duration.1, &[operation])?,
+            total: Metric::register(registry, total.0, total.1, &[operation, result])?,
+            duration: Metric::register(registry, duration.0, duration.1, &[operation])?,
         })
     }
 

@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 use prometheus::core::{Collector, MetricVec, MetricVecBuilder};
 use prometheus::proto::{MetricFamily, MetricType};
 use prometheus::{
-    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
-    Result,
+    Counter, CounterVec, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec,
+    IntGauge, IntGaugeVec, Opts, Result,
 };
 
 /// Bucket bounds of latency histograms, in seconds.
@@ -77,45 +77,40 @@ impl Registry {
         ))?;
         Ok(())
     }
-
-    /// Registers a counter.
-    pub fn counter(&self, name: &str, help: &str) -> Result<IntCounter> {
-        self.add(IntCounter::new(name, help)?)
-    }
-
-    /// Registers a counter with labels.
-    pub fn counters(&self, name: &str, help: &str, labels: &[Label]) -> Result<IntCounterVec> {
-        let counters = IntCounterVec::new(Opts::new(name, help), &names(labels))?;
-        self.add(initialized(counters, labels))
-    }
-
-    /// Registers a gauge.
-    pub fn gauge(&self, name: &str, help: &str) -> Result<IntGauge> {
-        self.add(IntGauge::new(name, help)?)
-    }
-
-    /// Registers a gauge with labels.
-    pub fn gauges(&self, name: &str, help: &str, labels: &[Label]) -> Result<IntGaugeVec> {
-        let gauges = IntGaugeVec::new(Opts::new(name, help), &names(labels))?;
-        self.add(initialized(gauges, labels))
-    }
-
-    /// Registers a latency histogram, in seconds.
-    pub fn latency(&self, name: &str, help: &str) -> Result<Histogram> {
-        let options = HistogramOpts::new(name, help).buckets(LATENCY_BUCKETS.into());
-        self.add(Histogram::with_opts(options)?)
-    }
-
-    /// Registers a latency histogram with labels, in seconds.
-    pub fn latencies(&self, name: &str, help: &str, labels: &[Label]) -> Result<HistogramVec> {
-        let options = HistogramOpts::new(name, help).buckets(LATENCY_BUCKETS.into());
-        let histograms = HistogramVec::new(options, &names(labels))?;
-        self.add(initialized(histograms, labels))
-    }
 }
 
-fn names<'a>(labels: &[Label<'a>]) -> Vec<&'a str> {
-    labels.iter().map(|(name, _)| *name).collect()
+/// A type of metric. A histogram measures latencies, in seconds.
+pub trait Metric: Sized {
+    /// Creates and registers a metric. Only a vector can have `labels`.
+    fn register(registry: &Registry, name: &str, help: &str, labels: &[Label]) -> Result<Self>;
+}
+
+macro_rules! impl_metric {
+    ($options:path: $($single:ty),+; $($vector:ty),+) => {
+        $(impl Metric for $single {
+            fn register(
+                registry: &Registry, name: &str, help: &str, labels: &[Label],
+            ) -> Result<Self> {
+                debug_assert!(labels.is_empty(), "{name} is not a vector");
+                registry.add(Self::with_opts($options(name, help))?)
+            }
+        })+
+        $(impl Metric for $vector {
+            fn register(
+                registry: &Registry, name: &str, help: &str, labels: &[Label],
+            ) -> Result<Self> {
+                let names: Vec<&str> = labels.iter().map(|(name, _)| *name).collect();
+                registry.add(initialized(Self::new($options(name, help), &names)?, labels))
+            }
+        })+
+    };
+}
+
+impl_metric!(Opts::new: Counter, IntCounter, IntGauge; CounterVec, IntCounterVec, IntGaugeVec);
+impl_metric!(latency_options: Histogram; HistogramVec);
+
+fn latency_options(name: &str, help: &str) -> HistogramOpts {
+    HistogramOpts::new(name, help).buckets(LATENCY_BUCKETS.into())
 }
 
 fn initialized<B: MetricVecBuilder>(metric: MetricVec<B>, labels: &[Label]) -> MetricVec<B> {

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use instrumentation::Registry;
 use parking_lot::Mutex;
-use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec};
+use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec, histogram_opts};
 
 use crate::job::Error;
 
@@ -19,42 +18,27 @@ pub struct JobFailure {
     pub error: Arc<Error>,
 }
 
-/// The metrics of all jobs in a process.
-#[derive(Clone, Debug)]
-pub struct JobMetrics {
-    runs: IntCounterVec,
-    duration: HistogramVec,
-    failing: IntGaugeVec,
-    failures: Arc<Mutex<BTreeMap<&'static str, JobFailure>>>,
+instrumentation::metrics! {
+    /// The metrics of all jobs in a process.
+    #[derive(Clone, Debug)]
+    pub struct JobMetrics in registry {
+        /// Finished background job runs. The result is ok, error, panic or timeout.
+        runs: IntCounterVec = "minca_host_job_runs_total" { name, result },
+        duration: HistogramVec => registry.add(HistogramVec::new(
+            histogram_opts!(
+                "minca_host_job_duration_seconds",
+                "Duration of background job runs, including time paused or waiting for a lock.",
+                vec![0.01, 0.1, 1.0, 10.0, 60.0, 600.0]
+            ),
+            &["name"],
+        )?)?,
+        /// Items of a background job, such as spaces, whose last run failed.
+        failing: IntGaugeVec = "minca_host_job_failing_items" { name },
+        failures: Arc<Mutex<BTreeMap<&'static str, JobFailure>>> => Arc::default(),
+    }
 }
 
 impl JobMetrics {
-    /// Creates the metrics in `registry`.
-    ///
-    /// # Errors
-    /// If they are already registered there.
-    pub fn register(registry: &Registry) -> prometheus::Result<JobMetrics> {
-        let duration = HistogramOpts::new(
-            "minca_host_job_duration_seconds",
-            "Duration of background job runs, including time paused or waiting for a lock.",
-        );
-        let duration = duration.buckets(vec![0.01, 0.1, 1.0, 10.0, 60.0, 600.0]);
-        Ok(JobMetrics {
-            runs: registry.counters(
-                "minca_host_job_runs_total",
-                "Finished background job runs. The result is ok, error, panic or timeout.",
-                &[("name", &[]), ("result", &[])],
-            )?,
-            duration: registry.add(HistogramVec::new(duration, &["name"])?)?,
-            failing: registry.gauges(
-                "minca_host_job_failing_items",
-                "Items of a background job, such as spaces, whose last run failed.",
-                &[("name", &[])],
-            )?,
-            failures: Arc::default(),
-        })
-    }
-
     /// The job's runs with this result: `ok`, `error`, `panic` or `timeout`.
     pub fn runs(&self, name: &str, result: &str) -> u64 {
         self.runs.with_label_values(&[name, result]).get()

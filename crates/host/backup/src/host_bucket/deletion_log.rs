@@ -1,7 +1,7 @@
 //! Logs and counts deletions. `docs/operations/deletion.md` lists every way in which the host
 //! deletes data, and the safeguards of each.
 
-use instrumentation::Registry;
+use instrumentation::{Metric, Registry};
 use prometheus::IntCounterVec;
 
 /// The kind of data that was deleted.
@@ -51,7 +51,8 @@ impl DeletionLog {
     /// # Errors
     /// The metric is already registered.
     pub fn register(registry: &Registry) -> Result<DeletionLog, prometheus::Error> {
-        let counters = registry.counters(
+        let counters = IntCounterVec::register(
+            registry,
             "minca_host_deletions_total",
             "Items deleted from the database or the bucket.",
             &[("kind", &LABELS)],

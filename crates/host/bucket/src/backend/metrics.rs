@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::{self, BoxStream, StreamExt};
-use instrumentation::{OperationMetrics, Registry, child_span};
+use instrumentation::{Metric, OperationMetrics, Registry, child_span};
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartId, MultipartUpload,
     ObjectMeta, ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
-use prometheus::IntCounter;
+use prometheus::{IntCounter, IntCounterVec};
 use tokio::time::timeout;
 
 use super::ObjectBackend;
@@ -52,7 +52,8 @@ impl BucketMetrics {
             ),
             &OPERATIONS,
         )?;
-        let bytes = registry.counters(
+        let bytes = IntCounterVec::register(
+            registry,
             "minca_host_bucket_bytes_total",
             "Bytes of objects read from and written to the bucket.",
             &[("direction", &["read", "write"])],

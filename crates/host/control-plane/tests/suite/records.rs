@@ -577,7 +577,8 @@ async fn a_failing_record_blocks_neither_later_records_nor_the_end_of_the_scrub(
     fixture
         .objects
         .break_puts(&first.to_string().replace("space:", ""), PutFault::Error);
-    let scrubs = instrumentation::Registry::new().counters(
+    let scrubs = <prometheus::IntCounterVec as instrumentation::Metric>::register(
+        &instrumentation::Registry::new(),
         "scrubs_total",
         "Scrubs.",
         &[("result", &["unreadable"])],

@@ -1,59 +1,32 @@
 //! The metrics of the mailbox's sockets.
 
-use instrumentation::Registry;
 use minca_sync::relay::Refusal;
 use prometheus::{IntCounter, IntCounterVec, IntGauge};
 
-#[derive(Clone, Debug)]
-pub(crate) struct MailboxMetrics {
-    pub(crate) sockets: IntGauge,
-    pub(crate) closes: IntCounterVec,
-    pub(crate) control_frames: IntCounterVec,
-    pub(crate) limit_hits: IntCounterVec,
-    pub(crate) memory: IntGauge,
-    pub(crate) sent_bytes: IntCounter,
-    requests: IntCounterVec,
+instrumentation::metrics! {
+    #[derive(Clone, Debug)]
+    pub(crate) struct MailboxMetrics in registry {
+        /// Current WebSockets of the relay mailbox.
+        pub(crate) sockets: IntGauge = "minca_host_mailbox_sockets",
+        /// Closed mailbox sockets, with the codes of minca_host_socket_closes_total.
+        pub(crate) closes: IntCounterVec = "minca_host_mailbox_socket_closes_total" { code },
+        /// WebSocket pings and pongs received on mailbox sockets.
+        pub(crate) control_frames: IntCounterVec = "minca_host_mailbox_control_frames_total" {
+            kind: ["ping", "pong"],
+        },
+        /// Times a limit or timeout was enforced on a mailbox socket.
+        pub(crate) limit_hits: IntCounterVec = "minca_host_mailbox_limit_hits_total" { limit },
+        /// Memory used by the buffered messages of mailbox sockets.
+        pub(crate) memory: IntGauge = "minca_host_mailbox_memory_bytes",
+        /// Payload bytes sent on mailbox sockets.
+        pub(crate) sent_bytes: IntCounter = "minca_host_mailbox_sent_bytes_total",
+        /// Mailbox requests. The type is drop, publish, fetch, purge or other. The result is ok,
+        /// invalid, topic_full, address_quota, mailbox_full or unavailable.
+        requests: IntCounterVec = "minca_host_mailbox_requests_total" { type, result },
+    }
 }
 
 impl MailboxMetrics {
-    pub(crate) fn register(registry: &Registry) -> prometheus::Result<Self> {
-        Ok(Self {
-            sockets: registry.gauge(
-                "minca_host_mailbox_sockets",
-                "Current WebSockets of the relay mailbox.",
-            )?,
-            closes: registry.counters(
-                "minca_host_mailbox_socket_closes_total",
-                "Closed mailbox sockets, with the codes of minca_host_socket_closes_total.",
-                &[("code", &[])],
-            )?,
-            control_frames: registry.counters(
-                "minca_host_mailbox_control_frames_total",
-                "WebSocket pings and pongs received on mailbox sockets.",
-                &[("kind", &["ping", "pong"])],
-            )?,
-            limit_hits: registry.counters(
-                "minca_host_mailbox_limit_hits_total",
-                "Times a limit or timeout was enforced on a mailbox socket.",
-                &[("limit", &[])],
-            )?,
-            memory: registry.gauge(
-                "minca_host_mailbox_memory_bytes",
-                "Memory used by the buffered messages of mailbox sockets.",
-            )?,
-            sent_bytes: registry.counter(
-                "minca_host_mailbox_sent_bytes_total",
-                "Payload bytes sent on mailbox sockets.",
-            )?,
-            requests: registry.counters(
-                "minca_host_mailbox_requests_total",
-                "Mailbox requests. The type is drop, publish, fetch, purge or other. The result is \
-                 ok, invalid, topic_full, address_quota, mailbox_full or unavailable.",
-                &[("type", &[]), ("result", &[])],
-            )?,
-        })
-    }
-
     pub(super) fn record_limit(&self, limit: &str) {
         self.limit_hits.with_label_values(&[limit]).inc();
     }

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use instrumentation::Registry;
+use instrumentation::{Metric, Registry};
+use prometheus::IntCounter;
 use server::telemetry::metrics_server::{MetricsServer, NotReady};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -24,9 +25,8 @@ async fn get(address: SocketAddr, path: &str) -> (u16, String, String) {
 #[tokio::test]
 async fn metrics_and_health_are_served_until_shutdown() {
     let registry = Registry::new();
-    let counter = registry
-        .counter("minca_host_versions_total", "Versions")
-        .unwrap();
+    let counter =
+        IntCounter::register(&registry, "minca_host_versions_total", "Versions", &[]).unwrap();
     counter.inc_by(3);
 
     let is_ready = Arc::new(AtomicBool::new(false));

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use instrumentation::Registry;
 use minca_record::did::Did;
 use prometheus::IntGaugeVec;
 use tokio::time::sleep;
@@ -16,31 +15,21 @@ use crate::status::{StatusMonitor, UrlError, check_url};
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const READINESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The result of the latest check. Its label keeps an old address's successes from counting for a
-/// new one.
-pub(super) struct AddressGauges {
-    reachable: IntGaugeVec,
-    healthy: IntGaugeVec,
+instrumentation::metrics! {
+    /// The result of the latest check. Its label keeps an old address's successes from counting for
+    /// a new one.
+    pub(super) struct AddressGauges in registry {
+        /// 1 if the plain request of this front-end's latest check of `hosting.url` found this
+        /// host, and 0 otherwise. Present whenever minca_host_public_address_healthy is.
+        reachable: IntGaugeVec = "minca_host_public_address_reachable" { address },
+        /// 1 if this host answered both the plain request and the WebSocket upgrade of this
+        /// front-end's latest check of `hosting.url`, and 0 otherwise. A ready front-end checks
+        /// every 30 s. Absent before the first check, and without hosting or that setting.
+        healthy: IntGaugeVec = "minca_host_public_address_healthy" { address },
+    }
 }
 
 impl AddressGauges {
-    pub(super) fn register(registry: &Registry) -> prometheus::Result<AddressGauges> {
-        let reachable = registry.gauges(
-            "minca_host_public_address_reachable",
-            "1 if the plain request of this front-end's latest check of `hosting.url` found this \
-             host, and 0 otherwise. Present whenever minca_host_public_address_healthy is.",
-            &[("address", &[])],
-        )?;
-        let healthy = registry.gauges(
-            "minca_host_public_address_healthy",
-            "1 if this host answered both the plain request and the WebSocket upgrade of this \
-             front-end's latest check of `hosting.url`, and 0 otherwise. A ready front-end checks \
-             every 30 s. Absent before the first check, and without hosting or that setting.",
-            &[("address", &[])],
-        )?;
-        Ok(AddressGauges { reachable, healthy })
-    }
-
     /// Checks that `url` leads to the host `did`, until the returned handle is dropped.
     pub(super) fn spawn_checks(
         self,
@@ -108,7 +97,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_ready_process_checks_and_reports() {
-        let gauge = AddressGauges::register(&Registry::new()).unwrap();
+        let gauge = AddressGauges::register(&instrumentation::Registry::new()).unwrap();
         let gauges = gauge.healthy.clone();
         let is_ready = Cell::new(false);
         let passes = Cell::new(true);

@@ -47,7 +47,7 @@ impl BucketAccess {
         let purpose = process.purpose();
 
         let guard = ownership::guard(config, database, &bucket, process.last_run())?;
-        let guard = Arc::new(guard.with_counter(metrics.outdated_bucket.clone()));
+        let guard = Arc::new(guard.with_counter(metrics.host.outdated_bucket.clone()));
         let watermark = store.watermark().await?;
         let has_served = watermark.checkpoint > 0 && guard.has_owned_bucket().await?;
 

@@ -60,7 +60,7 @@ impl Membership {
             last: (ProcessReport::default(), Instant::now()),
             could_write: true,
             interrupted_until: Instant::now(),
-            differing: metrics.differing_settings.clone(),
+            differing: metrics.host.differing_settings.clone(),
             gauges: metrics.storage.clone(),
         };
 

@@ -3,7 +3,7 @@
 use bucket::BucketMetrics;
 use control_plane::metrics::BillingMetrics;
 use front::FrontMetrics;
-use instrumentation::Registry;
+use instrumentation::{Metric, Registry};
 use jobs::JobMetrics;
 use prometheus::{IntCounter, IntGauge, IntGaugeVec};
 use store::{PoolMetrics, StoreMetrics};
@@ -24,20 +24,41 @@ pub(super) struct Metrics {
     pub(super) storage: StorageGauges,
     pub(super) billing: BillingMetrics,
     pub(super) jobs: JobMetrics,
-    pub(super) outdated_bucket: IntCounter,
-    pub(super) differing_settings: IntGauge,
-    pub(super) recovering: IntGauge,
+    pub(super) host: HostMetrics,
     pub(super) symptoms: SymptomGauges,
-    pub(super) front: Option<FrontMetrics>,
-    /// `None` without a front-end.
-    pub(super) public_address: Option<AddressGauges>,
-    /// `None` without a front-end.
-    pub(super) unreachable_shards: Option<IntGauge>,
-    /// `None` without a front-end.
-    pub(super) mailbox_bytes: Option<IntGauge>,
-    /// `None` without a front-end.
-    pub(super) certificate_expiry: IntGaugeVec,
+    pub(super) front: Option<FrontRoleMetrics>,
     pub(super) worker: Option<(WorkerMetrics, TotalsMetrics)>,
+}
+
+instrumentation::metrics! {
+    /// The metrics that this crate updates in every role.
+    pub(super) struct HostMetrics in registry {
+        /// Times the bucket was found to lack the host's latest writes.
+        pub(super) outdated_bucket: IntCounter = "minca_host_bucket_outdated_total",
+        /// Hosting and billing settings in which another process differs from this one.
+        pub(super) differing_settings: IntGauge = "minca_host_settings_differing",
+        /// 1 while this process cannot start, because it or another process is merging the bucket
+        /// into a database that has lost commits.
+        pub(super) recovering: IntGauge = "minca_host_recovering",
+        /// When a certificate expires, or 0 until one is obtained. The source is acme or files for
+        /// the public port, and link for the operator's own link certificate. Absent without such a
+        /// certificate.
+        pub(super) certificate_expiry: IntGaugeVec =
+            "minca_host_tls_certificate_expiry_timestamp_seconds" { source },
+    }
+}
+
+instrumentation::metrics! {
+    /// The metrics of a process with a front-end.
+    pub(super) struct FrontRoleMetrics in registry {
+        pub(super) connections: FrontMetrics => FrontMetrics::register(registry)?,
+        pub(super) public_address: AddressGauges => AddressGauges::register(registry)?,
+        /// Shards whose owner this front-end is not connected to. Aggregate with min or max.
+        pub(super) unreachable_shards: IntGauge = "minca_host_shards_unreachable",
+        /// Size of the mail in the database, which `mailbox.storage` limits. Updated once a minute.
+        /// Aggregate with max.
+        pub(super) mailbox_bytes: IntGauge = "minca_host_mailbox_stored_bytes",
+    }
 }
 
 impl Metrics {
@@ -54,7 +75,8 @@ impl Metrics {
             Role::Front => "front",
             Role::Worker => "worker",
         };
-        let build_info = registry.gauges(
+        let build_info = IntGaugeVec::register(
+            registry,
             "minca_host_build_info",
             "Always 1. The labels give the release and the role: front, worker or all.",
             &[("version", &[]), ("role", &[])],
@@ -64,28 +86,9 @@ impl Metrics {
         process.register(registry)?;
 
         let pool = uses_postgres.then(|| PoolMetrics::register(registry));
-        let front = role.has_front().then(|| FrontMetrics::register(registry));
-        let public_address = role.has_front().then(|| AddressGauges::register(registry));
-        let mailbox_bytes = role.has_front().then(|| {
-            registry.gauge(
-                "minca_host_mailbox_stored_bytes",
-                "Size of the mail in the database, which `mailbox.storage` limits. Updated once a \
-                 minute. Aggregate with max.",
-            )
-        });
-        let unreachable_shards = role.has_front().then(|| {
-            registry.gauge(
-                "minca_host_shards_unreachable",
-                "Shards whose owner this front-end is not connected to. Aggregate with min or max.",
-            )
-        });
-
-        let certificate_expiry = registry.gauges(
-            "minca_host_tls_certificate_expiry_timestamp_seconds",
-            "When a certificate expires, or 0 until one is obtained. The source is acme or files for the public \
-             port, and link for the operator's own link certificate. Absent without such a certificate.",
-            &[("source", &[])],
-        )?;
+        let front = role
+            .has_front()
+            .then(|| FrontRoleMetrics::register(registry));
         let worker = if role.has_worker() {
             Some((
                 WorkerMetrics::register(registry)?,
@@ -105,25 +108,9 @@ impl Metrics {
                 Some((worker, _)) => worker.jobs.clone(),
                 None => JobMetrics::register(registry)?,
             },
-            outdated_bucket: registry.add(IntCounter::new(
-                "minca_host_bucket_outdated_total",
-                "Times the bucket was found to lack the host's latest writes.",
-            )?)?,
-            differing_settings: registry.gauge(
-                "minca_host_settings_differing",
-                "Hosting and billing settings in which another process differs from this one.",
-            )?,
-            recovering: registry.gauge(
-                "minca_host_recovering",
-                "1 while this process cannot start, because it or another process is merging the \
-                 bucket into a database that has lost commits.",
-            )?,
+            host: HostMetrics::register(registry)?,
             symptoms: SymptomGauges::register(registry)?,
-            public_address: public_address.transpose()?,
-            unreachable_shards: unreachable_shards.transpose()?,
-            certificate_expiry,
             front: front.transpose()?,
-            mailbox_bytes: mailbox_bytes.transpose()?,
             worker,
         })
     }

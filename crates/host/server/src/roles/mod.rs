@@ -151,12 +151,9 @@ impl Host {
         let database = services::open_database(config, &operator, &metrics).await?;
         // Bind before the host key is created, so that a port conflict does not leave a new key
         // behind.
-        let (public, address) = match metrics
-            .front
-            .clone()
-            .zip(metrics.unreachable_shards.clone())
-        {
-            Some(metrics) => {
+        let (public, address) = match &metrics.front {
+            Some(front) => {
+                let metrics = (front.connections.clone(), front.unreachable_shards.clone());
                 let (listener, address) = listen(config.listen)?;
                 (Some((listener, metrics)), address)
             }
@@ -170,12 +167,13 @@ impl Host {
         let services = Box::pin(Services::start(
             config, &process, database, smtp, payments, chain, &metrics,
         ));
+        let recovering = &metrics.host.recovering;
         let services = tokio::select! {
             biased;
             services = services => services,
-            never = rollback::report_recovery(store, &operator, &metrics.recovering) => match never {},
+            never = rollback::report_recovery(store, &operator, recovering) => match never {},
         }?;
-        metrics.recovering.set(0);
+        recovering.set(0);
         let token = admin_access::token(config)?;
         let admin_files = AdminFiles::write(
             config,
@@ -183,7 +181,7 @@ impl Host {
             operator.admin_address(),
             operator.metrics_address(),
         )?;
-        let expiry = metrics.certificate_expiry.clone();
+        let expiry = metrics.host.certificate_expiry.clone();
         let credentials = LinkCredentials::start(link_credentials(config)?, &config.link, &expiry);
         let front = FrontConfig {
             tls: tls.as_ref().map(|(_, tls)| tls.clone()),
@@ -239,9 +237,10 @@ impl Host {
         let admin_routes =
             services.admin_routes(config, AdminToken::new(&token), operator.status().clone());
         operator.set_started(admin_routes, &bound, serving);
-        let address_check = metrics.public_address.zip(public_url(config));
-        let address_check = address_check.map(|(gauge, url)| {
-            gauge.spawn_checks(url, services.key.did(), operator.status().clone())
+        let address_check = metrics.front.zip(public_url(config));
+        let address_check = address_check.map(|(front, url)| {
+            let gauges = front.public_address;
+            gauges.spawn_checks(url, services.key.did(), operator.status().clone())
         });
         tracing::debug!("host started");
         Ok(Host {

@@ -129,10 +129,10 @@ impl Services {
         addresses.spawn_reload(&jobs, store);
 
         let mut mail = None;
-        if let Some(stored_bytes) = metrics.mailbox_bytes.clone() {
+        if let Some(front) = &metrics.front {
             let opened = DatabaseMailStore::open(Arc::clone(store), config.mailbox.storage).await?;
             // Mail also expires after the mailbox is turned off.
-            opened.spawn_expiry(&jobs, stored_bytes);
+            opened.spawn_expiry(&jobs, front.mailbox_bytes.clone());
             mail = Some(opened);
         }
 

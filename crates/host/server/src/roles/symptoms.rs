@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use instrumentation::{Evidence, Registry, Symptom, Symptoms};
+use instrumentation::{Evidence, Metric, Registry, Symptom, Symptoms};
 use prometheus::IntGaugeVec;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -16,7 +16,8 @@ pub(super) struct SymptomGauges(IntGaugeVec);
 
 impl SymptomGauges {
     pub(super) fn register(registry: &Registry) -> prometheus::Result<SymptomGauges> {
-        let gauges = registry.gauges(
+        let gauges = IntGaugeVec::register(
+            registry,
             "minca_host_setup_fault",
             "1 while this process sees signs of a fault in its set-up. `holdfast doctor` and the log \
              have the remedy.",

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clock::unix_seconds;
-use instrumentation::{Registry, gauge_value};
+use instrumentation::gauge_value;
 use jobs::{Error, Job, JobMetrics, Next, Queue, Runner};
 use minca_hosting::policy::{Policy, SharedPolicy};
 use prometheus::IntGaugeVec;
@@ -19,119 +19,53 @@ const MIN_INTERVAL: Duration = Duration::from_secs(60);
 const INTERVAL_PER_QUERY_TIME: u32 = 100;
 const NO_LABELS: &[&str] = &[];
 
-/// Host-wide gauges. All are vectors, even those without labels, because only a vector's series can
-/// be removed.
-#[derive(Clone)]
-pub(super) struct TotalsMetrics {
-    subscriptions: IntGaugeVec,
-    plans: IntGaugeVec,
-    quota_notices: IntGaugeVec,
-    due_reviews: IntGaugeVec,
-    ledger_backlog: IntGaugeVec,
-    spaces: IntGaugeVec,
-    spaces_to_restore: IntGaugeVec,
-    restoring: IntGaugeVec,
-    stalled_spaces: IntGaugeVec,
-    bytes: IntGaugeVec,
-    shared_spaces: IntGaugeVec,
-    deletion_stall: IntGaugeVec,
-    snapshot_seconds: IntGaugeVec,
-    snapshot_transactions: IntGaugeVec,
-    transaction_id_age: IntGaugeVec,
+instrumentation::metrics! {
+    /// Host-wide gauges. All are vectors, even those without labels, because only a vector's series
+    /// can be removed.
+    #[derive(Clone)]
+    pub(super) struct TotalsMetrics in registry {
+        /// Subscriptions by state: active, grace or lapsed. Leader only, if hosting is on.
+        subscriptions: IntGaugeVec = "minca_host_subscriptions" { state },
+        /// Account subscriptions by plan: free or paid. Leader only, with a free tier.
+        plans: IntGaugeVec = "minca_host_accounts" { plan },
+        /// Accounts with a notice for exceeding the free quota. Leader only, with a free tier.
+        quota_notices: IntGaugeVec = "minca_host_quota_notices",
+        /// Subscriptions whose usage review is due but not done, up to a million. Leader only, if
+        /// hosting is on.
+        due_reviews: IntGaugeVec = "minca_host_reviews_overdue",
+        /// Ledger entries that are not in the bucket yet, up to a million. Leader only, if hosting
+        /// is on.
+        ledger_backlog: IntGaugeVec = "minca_host_ledger_entries_awaiting_backup",
+        /// Spaces in the database, including those that await deletion. Leader only.
+        spaces: IntGaugeVec = "minca_host_stored_spaces",
+        /// Spaces that await a restore from the bucket. Leader only.
+        spaces_to_restore: IntGaugeVec = "minca_host_spaces_to_restore",
+        /// 1 until the background work of a recovery has ended: the restore of the spaces, and the
+        /// comparison of the administrative records with the bucket. Leader only, if hosting is on.
+        restoring: IntGaugeVec = "minca_host_restoring",
+        /// Hosted spaces in which members' versions have waited over a minute for a missing or
+        /// refused version. Leader only.
+        stalled_spaces: IntGaugeVec = "minca_host_stalled_spaces" { dependency },
+        /// Logical size of all spaces by kind: records or files. Leader only.
+        bytes: IntGaugeVec = "minca_host_stored_bytes" { kind },
+        /// Shared spaces over their limit by state: notice or stopped. Leader only, with a free
+        /// tier.
+        shared_spaces: IntGaugeVec = "minca_host_shared_spaces_over_limit" { state },
+        /// Longest time for which the deletion of a space has made no progress. Leader only.
+        deletion_stall: IntGaugeVec = "minca_host_deletion_stall_seconds",
+        /// Age of the oldest Postgres transaction with a snapshot, among those whose start the
+        /// host's role may see. Leader only.
+        snapshot_seconds: IntGaugeVec = "minca_host_database_snapshot_age_seconds",
+        /// Transactions since the oldest snapshot of a Postgres session, standby or replication
+        /// slot. Leader only.
+        snapshot_transactions: IntGaugeVec = "minca_host_database_snapshot_age_transactions",
+        /// Transactions since the oldest id that Postgres has not frozen. Leader only.
+        transaction_id_age: IntGaugeVec = "minca_host_database_transaction_id_age",
+    }
+    then Self::clear;
 }
 
 impl TotalsMetrics {
-    pub(super) fn register(registry: &Registry) -> prometheus::Result<TotalsMetrics> {
-        let metrics = TotalsMetrics {
-            subscriptions: registry.gauges(
-                "minca_host_subscriptions",
-                "Subscriptions by state: active, grace or lapsed. Leader only, if hosting is on.",
-                &[("state", &[])],
-            )?,
-            plans: registry.gauges(
-                "minca_host_accounts",
-                "Account subscriptions by plan: free or paid. Leader only, with a free tier.",
-                &[("plan", &[])],
-            )?,
-            quota_notices: registry.gauges(
-                "minca_host_quota_notices",
-                "Accounts with a notice for exceeding the free quota. Leader only, with a free tier.",
-                &[],
-            )?,
-            due_reviews: registry.gauges(
-                "minca_host_reviews_overdue",
-                "Subscriptions whose usage review is due but not done, up to a million. Leader \
-                 only, if hosting is on.",
-                &[],
-            )?,
-            ledger_backlog: registry.gauges(
-                "minca_host_ledger_entries_awaiting_backup",
-                "Ledger entries that are not in the bucket yet, up to a million. Leader only, if \
-                 hosting is on.",
-                &[],
-            )?,
-            spaces: registry.gauges(
-                "minca_host_stored_spaces",
-                "Spaces in the database, including those that await deletion. Leader only.",
-                &[],
-            )?,
-            spaces_to_restore: registry.gauges(
-                "minca_host_spaces_to_restore",
-                "Spaces that await a restore from the bucket. Leader only.",
-                &[],
-            )?,
-            restoring: registry.gauges(
-                "minca_host_restoring",
-                "1 until the background work of a recovery has ended: the restore of the spaces, \
-                 and the comparison of the administrative records with the bucket. Leader only, if hosting \
-                 is on.",
-                &[],
-            )?,
-            stalled_spaces: registry.gauges(
-                "minca_host_stalled_spaces",
-                "Hosted spaces in which members' versions have waited over a minute for a missing or \
-                 refused version. Leader only.",
-                &[("dependency", &["missing", "refused"])],
-            )?,
-            bytes: registry.gauges(
-                "minca_host_stored_bytes",
-                "Logical size of all spaces by kind: records or files. Leader only.",
-                &[("kind", &[])],
-            )?,
-            shared_spaces: registry.gauges(
-                "minca_host_shared_spaces_over_limit",
-                "Shared spaces over their limit by state: notice or stopped. Leader only, with a \
-                 free tier.",
-                &[("state", &[])],
-            )?,
-            deletion_stall: registry.gauges(
-                "minca_host_deletion_stall_seconds",
-                "Longest time for which the deletion of a space has made no progress. Leader only.",
-                &[],
-            )?,
-            snapshot_seconds: registry.gauges(
-                "minca_host_database_snapshot_age_seconds",
-                "Age of the oldest Postgres transaction with a snapshot, among those whose start \
-                 the host's role may see. Leader only.",
-                &[],
-            )?,
-            snapshot_transactions: registry.gauges(
-                "minca_host_database_snapshot_age_transactions",
-                "Transactions since the oldest snapshot of a Postgres session, standby or \
-                 replication slot. Leader only.",
-                &[],
-            )?,
-            transaction_id_age: registry.gauges(
-                "minca_host_database_transaction_id_age",
-                "Transactions since the oldest id that Postgres has not frozen. Leader only.",
-                &[],
-            )?,
-        };
-
-        metrics.clear();
-        Ok(metrics)
-    }
-
     fn clear(&self) {
         for gauges in [
             &self.subscriptions,

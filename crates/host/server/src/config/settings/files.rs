@@ -88,7 +88,7 @@ mod tests {
     fn a_host_without_a_data_folder_spools_to_the_systems_disk_unless_told_otherwise() {
         let mut config = Config::default();
         config.store.url_file = Some("store-url".into());
-        config.bucket.url = Some("s3://bucket".parse().unwrap());
+        config.bucket.url = Some("s3://bucket".to_owned());
         config.host_key = Some("host.key".into());
         assert!(config.is_stateless());
 
