@@ -41,7 +41,7 @@ pub struct AccountView {
 }
 
 impl AccountView {
-    /// Returns the approval code: the end of the account's DID, which the host shows to a user who
+    /// Returns the approval code: the end of the account's DID, which hub shows to a user who
     /// awaits approval.
     pub fn code(&self) -> &str {
         approval_code(&self.account)

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use control_plane::wording::FormatNumber;
 use minca_hosting::lifecycle::applicant_key;
+use minca_hosting::pool::MAX_FREE_MEMBERS;
 use minca_hosting::standing::Standing;
 use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
@@ -129,6 +130,7 @@ impl Admin {
             findings.push(FindingView::new(Severity::Normal, text));
         }
 
+        findings.extend(self.pool_finding(subscription).await?);
         findings.sort_by_key(|finding| finding.severity);
         Ok(DiagnosisView { findings, spaces })
     }
@@ -163,6 +165,30 @@ impl Admin {
         Ok(Some(FindingView::new(Severity::Blocking, text)))
     }
 
+    /// Names the other subscriptions that have attached the same carry space, and the payer.
+    async fn pool_finding(
+        &self,
+        subscription: &Subscription,
+    ) -> Result<Option<FindingView>, AdminError> {
+        let (Some(carry), Some(pool)) = (&subscription.carry, subscription.lifecycle.pool) else {
+            return Ok(None);
+        };
+        let members = self.store.subscriptions_for(&carry.space).await?;
+        let others: Vec<String> = members
+            .iter()
+            .filter(|member| member.id != subscription.id)
+            .take(MAX_FREE_MEMBERS)
+            .map(|member| member.id.to_string())
+            .collect();
+        let text = format!(
+            "The same carry space is also attached to {}, as after a recovery. The balances pay for \
+             it in turn. Its size, charges and limits now count only for {}.",
+            others.join(" and "),
+            pool.payer
+        );
+        Ok((!others.is_empty()).then(|| FindingView::new(Severity::Normal, text)))
+    }
+
     /// Reports that the account behind a subscription without a carry space waits for approval.
     async fn admission_finding(
         &self,
@@ -175,8 +201,7 @@ impl Admin {
         let mut pending = self.pending_accounts().await?.into_iter();
         let found = pending.find(|view| applicant_key(&view.account) == *key);
         Ok(found.map(|view| {
-            let code = view.code();
-            let text = format!("The account is waiting for approval, with the code {code}.");
+            let text = format!("The account {} is waiting for approval.", view.account);
             FindingView::new(Severity::Blocking, text)
         }))
     }

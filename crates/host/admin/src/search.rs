@@ -23,7 +23,7 @@ const LISTED_CANDIDATES: usize = 5;
 /// A search by note finds at most this many accounts.
 const LISTED_ACCOUNTS: usize = 50;
 
-const HOSTS_OWN_DID: &str = "This is the host's own DID, which every user's app shows. Ask for \
+const HOSTS_OWN_DID: &str = "This is the host's own DID, which is the same for every user. Ask for \
     the account's DID, a space id, a payment id or the reminder address.";
 
 /// Everything that an identifier matches.

@@ -65,7 +65,7 @@ pub async fn limits_report(
     let Some(allowances) = allowances.filter(|_| subscription.is_served()) else {
         return Ok(None);
     };
-    let usage = store.recent_usage(&subscription.id).await?;
+    let usage = store.recent_usage(&subscription.payer()).await?;
     let mut storage = None;
     if let Some(ceiling) = allowances.ceiling {
         let ended_at = allowances.paid_plan_ended_at;

@@ -10,6 +10,8 @@ use crate::constants::{SPACES_PATH, SUBSCRIPTIONS_PATH};
 /// A DID in a path may be percent-encoded or literal.
 const DID_PREFIXES: [&str; 2] = ["did%3Akey%3A", "did:key:"];
 
+const BOTS_PATH: &str = "/host/bots";
+
 /// An API call on an account's subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Call {
@@ -45,6 +47,9 @@ pub enum RouteError {
     /// No call has this path.
     #[error("not found")]
     NotFound,
+    /// The request concerns a bot. Apps offer bots whatever the description says, and show this.
+    #[error("this host runs no bots. Money in the space's fund only keeps the space online")]
+    NoBots,
     /// The path exists but does not support the method.
     #[error("method not allowed")]
     MethodNotAllowed,
@@ -54,7 +59,7 @@ impl RouteError {
     /// The HTTP status code for this error.
     pub fn http_status(self) -> u16 {
         match self {
-            RouteError::NotFound => 404,
+            RouteError::NotFound | RouteError::NoBots => 404,
             RouteError::MethodNotAllowed => 405,
         }
     }
@@ -67,6 +72,10 @@ impl Call {
     /// # Errors
     /// [`RouteError`] if the path is unknown, or does not accept the method.
     pub fn parse(method: &str, path: &str) -> Result<(Did, Call), RouteError> {
+        if path == BOTS_PATH {
+            return Err(RouteError::NoBots);
+        }
+
         let (did, resource) = split_path(path, SUBSCRIPTIONS_PATH)?;
         let key = DID_PREFIXES
             .iter()

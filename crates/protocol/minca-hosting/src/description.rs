@@ -14,6 +14,11 @@ pub const MAX_HOST_NAME_LENGTH: usize = 80;
 /// Path of the WebSocket endpoint for peers.
 const PEER_PATH: &str = "/peer";
 
+/// The `lines` of a fund. Apps offer bots on every host, and show this below the bot's name before
+/// they ask for money.
+const FUND_LINES: &str =
+    r#"[{"for":"bots","name":"This host runs no bots","price":"so do not pay for one"}]"#;
+
 /// A host's public description. Every process of the host serves the same one.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Description {
@@ -58,6 +63,7 @@ impl FundOffer {
         out.add_raw("methods", &methods.to_string());
         out.add("recurring", self.is_recurring);
         out.add_optional("manage", self.manage_url.as_deref());
+        out.add_raw("lines", FUND_LINES);
         out.finish()
     }
 }

@@ -18,6 +18,7 @@
 //! - [`commitments`] delays the changes of settings that take something from subscribers.
 //! - [`payment`] validates a request to pay into a balance.
 //! - [`wallet`] has the invoices for payments from a wallet, and matches transfers with them.
+//! - [`pool`] lets the subscriptions with the same carry space pay for it once.
 //! - [`offline`] prices the time that retained spaces were offline.
 //! - [`debits`] tracks the payments that settle late.
 //! - [`reminder`] decides which email is due, also about an account's [`actions`].
@@ -56,6 +57,6 @@ pub mod wallet;
 pub use auth::{replay, request};
 pub use carry::{attach, carry_space};
 pub use subscription::{
-    actions, commitments, debits, document, lifecycle, policy, references, retention, self_funded,
-    standing, status, wording,
+    actions, commitments, debits, document, lifecycle, policy, pool, references, retention,
+    self_funded, standing, status, wording,
 };

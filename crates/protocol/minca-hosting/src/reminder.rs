@@ -586,7 +586,10 @@ fn runs_out_at(subscription: &Subscription, policy: &Policy, now: u64) -> Option
         || lifecycle.is_on_hold()
         || lifecycle.ending().is_some()
         || subscription.data_deleted_at().is_some();
-    let at = granted_until.max(subscription.ledger.balance().depleted_at());
+    let at = granted_until.max(match subscription.active_pool() {
+        Some(pool) => pool.paid_until,
+        None => subscription.ledger.balance().depleted_at(),
+    });
     (at > 0 && !is_exempt && !is_renewed).then_some(at)
 }
 

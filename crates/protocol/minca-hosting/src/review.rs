@@ -267,8 +267,6 @@ impl Outlook<'_> {
 
         let (quota, at) = match self.limits.quota {
             Some(quota) => (quota, notice_until?),
-            // Another subscription with this carry space pays.
-            None if subscription.unpaid_from() <= self.clocks.now => return None,
             None => {
                 let unpaid_from = subscription.unpaid_from();
                 let after_grace = unpaid_from.saturating_add(tier.grace_days.saturating_mul(DAY));

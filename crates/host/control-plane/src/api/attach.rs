@@ -5,9 +5,10 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::http::StatusCode;
 use limits::AddressKey;
-use minca_hosting::attach::{AttachContext, AttachError, Attachment, attach, proven_account};
+use minca_hosting::attach::{AttachContext, AttachError, Attachment, attach, proven_attachment};
 use minca_hosting::call::Call;
 use minca_hosting::lifecycle::{Lifecycle, applicant_key};
+use minca_hosting::pool::{MAX_FREE_MEMBERS, Pool};
 use minca_hosting::replay::{ReplayAction, ReplayLookup};
 use minca_hosting::request::SignedRequest;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
@@ -41,7 +42,12 @@ impl Handler {
 
         let id = SubscriptionId::Account(signed.subscription);
         let subscriber = signed.subscription;
-        let admitted = self.check_admission(&id, body, client).await?;
+        let unverified = body.clone();
+        let (account, space) = self
+            .run_blocking(move |_| proven_attachment(&unverified, request.now))
+            .await?
+            .unzip();
+        let admitted = self.check_admission(&id, account, client).await?;
         let now = self.service.time().subscription_time().await?;
 
         for attempt in 0..MAX_ATTEMPTS {
@@ -50,17 +56,20 @@ impl Handler {
                 self.limits.charge_change(&id).await?;
             }
             let expected_revision = current.as_ref().map(|current| current.revision);
-            let was_attached = current
-                .as_ref()
-                .is_some_and(|current| current.carry.is_some());
-            let current = match current {
-                None => {
-                    // A deleted subscription's remaining balance still pays.
-                    let former = self.service.ledgers().with_ledger(id, None, now).await?;
-                    (former.ledger.balance().depleted_at() > now).then_some(former)
-                }
+            let old_space = current.as_ref().and_then(Subscription::referrer_id);
+            let mut current = match current {
+                None => self.with_remaining_balance(id, now).await?,
                 current => current,
             };
+
+            // Only the pool of the requested carry space may pay for it.
+            let pool = self.pool_to_join(&id, space, now).await?;
+            if pool.is_some() {
+                current.get_or_insert_with(|| Subscription::new(id, now));
+            }
+            if let Some(current) = &mut current {
+                current.lifecycle.pool = pool;
+            }
 
             let body = body.clone();
             let before = current.clone();
@@ -111,20 +120,28 @@ impl Handler {
                 continue;
             }
 
-            // An existing subscription may still be a new sign-up, because requesting a checkout
-            // page creates a subscription without counting against the sign-up limits. A
-            // subscription is therefore treated as a free sign-up if it had no carry space and is
-            // not paid.
-            let is_unpaid = !was_attached && subscription.unpaid_from() <= now;
+            // A free sign-up is a request that adds an unpaid carry space to the host. Its
+            // subscription may exist already, because a request for a checkout page creates one.
+            let adds_carry_space = match replaces {
+                _ if pool.is_some() => false,
+                Some(old) => self.service.store.subscriptions_for(&old).await?.len() > 1,
+                None => old_space.is_none(),
+            };
+            let is_unpaid = adds_carry_space && subscription.unpaid_from() <= now;
             let has_free_tier = self.service.policy().free_tier.is_some();
             let mut sign_ups = None;
             if is_unpaid {
                 sign_ups = Some(self.service.store.sign_ups().await?);
             }
-            if sign_ups.is_some_and(|sign_ups| sign_ups.is_closed) {
+            if old_space.is_none() && sign_ups.is_some_and(|sign_ups| sign_ups.is_closed) {
                 return Err(self.cashier.closed(&id));
             }
-            if expected_revision.is_none() || (is_unpaid && has_free_tier) {
+            let is_creation = if has_free_tier {
+                is_unpaid
+            } else {
+                expected_revision.is_none()
+            };
+            if is_creation {
                 self.limits.charge_creation(client).await?;
             }
             if expected_revision.is_none() {
@@ -170,6 +187,24 @@ impl Handler {
         }
 
         Err(ApiError::unavailable())
+    }
+
+    /// Returns the pool of the other subscriptions that keep the carry space `space` in service, if
+    /// the subscription `id` belongs to it or may join it without paying or signing up.
+    async fn pool_to_join(
+        &self,
+        id: &SubscriptionId,
+        space: Option<ContentId>,
+        now: u64,
+    ) -> Result<Option<Pool>, ApiError> {
+        let Some(space) = space else {
+            return Ok(None);
+        };
+        let mut others = self.service.store.subscriptions_for(&space).await?;
+        let has_room =
+            others.len() < MAX_FREE_MEMBERS || others.iter().any(|member| member.id == *id);
+        others.retain(|other| other.id != *id && other.is_served());
+        Ok(Pool::of(&others, &self.service.policy(), now).filter(|_| has_room))
     }
 
     /// Charges for the time offline of every space that attaching `space` brings back online.
@@ -225,27 +260,19 @@ impl Handler {
     /// nor suspended, adds it to the list of accounts that await approval and fails with 403.
     ///
     /// Returns `None` in all other cases, and leaves the decision to [`attach`]. That includes a
-    /// request without a valid invite signed by the account, so nobody can put another person's
+    /// request without an invite that proves its `account`, so nobody can put another person's
     /// account on the list.
     async fn check_admission(
-        self: &Arc<Self>,
+        &self,
         id: &SubscriptionId,
-        body: &Bytes,
+        account: Option<Did>,
         client: AddressKey,
     ) -> Result<Option<Did>, ApiError> {
         let service = &self.service;
         let store = &self.service.store;
-        let body = body.clone();
         let offer = service.offer();
-        if offer.allowlist.is_none() {
-            return Ok(None);
-        }
-
         let now = (service.clock)();
-        let Some(account) = self
-            .run_blocking(move |_| proven_account(&body, now))
-            .await?
-        else {
+        let Some(account) = account.filter(|_| offer.allowlist.is_some()) else {
             return Ok(None);
         };
 
@@ -272,6 +299,7 @@ impl Handler {
         let applicant = |lifecycle: &mut Lifecycle| lifecycle.applicant = Some(applicant_key(&did));
         service.ledgers().update_lifecycle(id, applicant).await?;
 
+        // Only our own clients show this text. The reference app's user sends the account's DID.
         let code = approval_code(&did);
         let contact = match &*self.settings.contact {
             "" => String::new(),

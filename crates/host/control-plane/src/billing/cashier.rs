@@ -21,11 +21,6 @@ use crate::http::ApiError;
 use crate::links::{PAY_PATH, RETURN_PATH};
 use crate::providers::payments::{Checkout, ProviderError, RenewalChange, Transfer};
 use crate::settings::Settings;
-use crate::wording::{FormatNumber, PriceList};
-
-/// What a payer is told if [`Cashier::awaits_admission`].
-pub(crate) const ADMISSION_NOTE: &str = "This host is private: it hosts nothing until its operator \
-    has admitted your account, and a payment does not admit you.";
 
 /// What the payer does next.
 pub(crate) enum NextStep {
@@ -117,7 +112,7 @@ pub(crate) struct Cashier {
 
 impl Cashier {
     /// Tells a subscriber how to pay a host that charges, but takes no payments itself. Apps show
-    /// the text of an error, and have no other place for this.
+    /// the error of a payment, and have no other place for this.
     pub(crate) fn manual_payment_instructions(&self, id: &SubscriptionId) -> Option<String> {
         if self.service.takes_payments() || self.service.offer().is_free {
             return None;
@@ -407,34 +402,9 @@ impl Cashier {
         } = payment;
         let id = payer.id;
 
-        let note = match &quote.offer {
-            Some((amount, spaces)) => Some(format!(
-                "Up to ${amount} of this payment brings back {} that you did not host \
-                 before, and pays for the time that this data was offline.",
-                (spaces.len() as u64).counted("space")
-            )),
-            None if request.is_monthly => second_renewal_note(payer, request)?,
-            None => None,
-        };
-
-        // The subscriber may pass the checkout page on to another payer, so that page gives the
-        // prices, and neither the balance nor the size.
-        let prices = PriceList::for_subscription(&self.service.policy(), &id)
-            .map(|prices| prices.paragraph(request.amount));
-
-        let is_owing = payer.ledger.balance().amount(now) < Money::ZERO
-            || (payer.referrer_id().is_some() && quote.amount_due.is_some());
-        let settlement = is_owing
-            .then(|| "This payment first settles any debt and any time offline.".to_owned());
-        let contact = (!settings.contact.is_empty())
-            .then(|| format!("For help, write to {}.", settings.contact));
-        let admission = self
-            .awaits_admission(payer)
-            .then(|| ADMISSION_NOTE.to_owned());
-        let sentences: Vec<String> = [admission, note, prices, settlement, contact]
-            .into_iter()
-            .flatten()
-            .collect();
+        let note = self
+            .checkout_note(payer, request, quote, client, now)
+            .await?;
 
         let budget = match payer.carry {
             Some(_) => CheckoutBudget::Attached,
@@ -475,7 +445,7 @@ impl Cashier {
             request,
             opened_at: (self.service.clock)(),
             product: format!("{product} at {}", settings.name),
-            note: (!sentences.is_empty()).then(|| sentences.join(" ")),
+            note,
             offer: quote.offer.as_ref().map(|(amount, _)| *amount),
             success_url,
             cancel_url,
@@ -560,42 +530,6 @@ impl Cashier {
         self.service.backups().back_up_for_request(id).await?;
         Ok(is_new)
     }
-}
-
-/// Returns the note that the checkout page for a new monthly payment shows if `subscription`
-/// already has a monthly payment.
-///
-/// # Errors
-/// 409 if the account already pays this amount every month.
-fn second_renewal_note(
-    subscription: &Subscription,
-    request: PayRequest,
-) -> Result<Option<String>, ApiError> {
-    let renewals = &subscription.lifecycle.renewals;
-    let confirmed = renewals.iter().rfind(|renewal| renewal.is_confirmed());
-    let Some(renewal) = confirmed.or(renewals.last()) else {
-        return Ok(None);
-    };
-    let amount = renewal.amount;
-    Ok(Some(match subscription.id {
-        SubscriptionId::Space(_) if !renewal.is_working() => return Ok(None),
-        SubscriptionId::Space(_) => format!(
-            "Someone already pays ${amount} a month for this space. Your payment is added to that."
-        ),
-        SubscriptionId::Account(_) if amount == request.amount && renewal.is_confirmed() => {
-            let message = format!(
-                "this subscription already renews with ${amount} a month: choose another amount to \
-                 replace that, or make a single payment"
-            );
-            return Err(ApiError::new(StatusCode::CONFLICT, message));
-        }
-        SubscriptionId::Account(_) => {
-            format!(
-                "This replaces your monthly payment of ${amount}, which is cancelled once this one \
-                 is paid."
-            )
-        }
-    }))
 }
 
 /// Logs the payment provider's `error` for the operator, and returns an error response for the

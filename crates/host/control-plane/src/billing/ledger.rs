@@ -6,6 +6,7 @@ use minca_hosting::actions::Action;
 use minca_hosting::billing::{Entry, Event, Money, Posting, State, Terms};
 use minca_hosting::lifecycle::Lifecycle;
 use minca_hosting::policy::SharedPolicy;
+use minca_hosting::pool::Pool;
 use minca_hosting::quota::Limits;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
@@ -205,6 +206,44 @@ impl Ledgers<'_> {
         Ok(poll_at)
     }
 
+    /// Moves the charge for the subscription's carry space to the member of its pool whose turn it
+    /// is, and updates the pool in `subscription` without saving it. During a restore, the pool does
+    /// not end earlier than before, because a member or its payment may still be missing.
+    pub(super) async fn update_pool(
+        &self,
+        subscription: &mut Subscription,
+        now: u64,
+        is_restoring: bool,
+    ) -> Result<(), StoreError> {
+        let mut members = match &subscription.carry {
+            Some(carry) => self.store.subscriptions_for(&carry.space).await?,
+            None => Vec::new(),
+        };
+
+        let mut pool = None;
+        if members.len() > 1 {
+            let measured = self.measure(subscription, now).await?;
+            // The payer comes first, so that no concurrent review sees a pool without a rate.
+            members.sort_by_key(|member| member.payment_order(now));
+            for member in &mut members {
+                self.meter(member, &measured).await?;
+            }
+            subscription.ledger = self.store.ledger_state(&subscription.id).await?;
+            pool = Pool::of(&members, &self.policy.get(), now);
+        }
+
+        let end = |pool: Option<Pool>| pool.map(|pool| pool.lapses_at);
+        if !is_restoring || end(pool) >= end(subscription.lifecycle.pool) {
+            subscription.lifecycle.pool = pool;
+        }
+        for member in members.iter().filter(|_| !is_restoring) {
+            if member.id != subscription.id && member.lifecycle.pool != pool {
+                self.store.request_review(&member.id).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Stops charging the balance of a subscription that no longer exists.
     pub(super) async fn stop_charges(
         &self,
@@ -233,8 +272,7 @@ impl Ledgers<'_> {
 
     /// Returns the size and the rate that the subscription is charged for. `siblings` are the
     /// account's other subscriptions that are in service. If several subscriptions of one account
-    /// host the same space, only one pays for it. That is the oldest subscription with a positive
-    /// balance or, if there is none, the oldest with an overdraft.
+    /// host the same space, only the first in [`Subscription::payment_order`] pays for it.
     async fn terms(
         &self,
         subscription: &Subscription,
@@ -242,21 +280,11 @@ impl Ledgers<'_> {
         siblings: &[Subscription],
     ) -> Result<Terms, StoreError> {
         let now = limits.now;
-        let rank = |each: &Subscription| {
-            let state = each.ledger.balance().state(now);
-            (
-                state == State::Lapsed,
-                state == State::Grace,
-                each.created_at,
-                each.id,
-            )
-        };
-
         let mut paid_elsewhere = BTreeSet::new();
         for sibling in siblings {
             if let Some(carry) = &sibling.carry
                 && sibling.ledger.balance().state(now) != State::Lapsed
-                && rank(sibling) < rank(subscription)
+                && sibling.payment_order(now) < subscription.payment_order(now)
             {
                 let (_, report) =
                     quota_usage(self.store, &self.policy.get(), &carry.space, now).await?;

@@ -4,6 +4,7 @@
 
 mod backup;
 mod cashier;
+mod checkout_note;
 mod clock;
 mod ledger;
 mod notices;
@@ -45,7 +46,7 @@ use crate::providers::payments::PaymentProvider;
 pub use self::backup::RecordBackups;
 pub use self::clock::BillingClock;
 pub(crate) use self::clock::MAX_HEARTBEAT_GAP_SECONDS;
-pub(crate) use cashier::{ADMISSION_NOTE, Cashier, NextStep, Source, provider_failure};
+pub(crate) use cashier::{Cashier, NextStep, Source, provider_failure};
 pub use ledger::Ledgers;
 pub(crate) use notices::MAX_SPACES_PER_NOTICE;
 pub use notices::Notices;

@@ -6,6 +6,7 @@ use minca_hosting::billing::{Event, Money, Posting, State, Terms};
 use minca_hosting::lifecycle::former_space_key;
 use minca_hosting::offline::{OfflineSpace, OfflineTariff, Quote};
 use minca_hosting::policy::SharedPolicy;
+use minca_hosting::pool::Pool;
 use minca_hosting::quota::Limits;
 use minca_hosting::retention::Notice;
 use minca_hosting::review::PassChange;
@@ -31,7 +32,7 @@ pub(crate) enum Settlement {
 pub(crate) struct Forecast {
     /// The size and the rate that are charged once the offline spaces are online again.
     pub(crate) terms: Terms,
-    /// The status's `paidUntil`, in seconds since 1970.
+    /// When the paid time ends, in seconds since 1970.
     pub(crate) paid_until: u64,
 }
 
@@ -355,6 +356,8 @@ impl OfflineCharges<'_> {
             let mut paid = after_payment(subscription, quote, payment, now);
             let mut attached = others.clone();
             attached.push(paid.clone());
+            let is_pool_paid = (paid.lifecycle.pool).is_some_and(|pool| pool.paid_until > now);
+            paid.lifecycle.pool = Pool::of(&attached, &policy, now).filter(|_| is_pool_paid);
             let limits = Limits::new(&attached, &policy, now);
             let tariff = OfflineTariff::new(&paid, &policy, &usage, &limits);
             let returning = tariff.select(offline.clone(), &entries);

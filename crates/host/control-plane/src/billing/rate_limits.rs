@@ -155,7 +155,7 @@ impl RateLimits {
 
     /// Counts a new subscription against the daily limit of the address, or of its IPv6 /48.
     pub(crate) async fn charge_creation(&self, client: AddressKey) -> Result<(), ApiError> {
-        let name = format!("creation {}", client.site().address());
+        let name = creation_limit_name(client);
         let wait = self.shared_wait(self.creations, &name).await?;
         let reason = "too many accounts have signed up from this network today";
         self.reject_sign_up(wait, reason).map_err(|mut error| {
@@ -209,7 +209,7 @@ impl RateLimits {
                 "this host is not accepting new free accounts at the moment",
             )),
             Some(count) => {
-                let name = format!("free sign-ups {count}");
+                let name = sign_up_limit_name(count);
                 let wait = self.shared_wait(RateLimit::per_day(count), &name).await?;
                 self.reject_sign_up(
                     wait,
@@ -219,6 +219,38 @@ impl RateLimits {
         }
     }
 
+    /// Says when `client` can next sign up without paying, if a limit prevents that now. Counts no
+    /// request.
+    pub(super) async fn describe_sign_up_limit(
+        &self,
+        client: AddressKey,
+    ) -> Result<Option<String>, ApiError> {
+        let store = &self.service.store;
+        let mut limits = vec![(self.creations, creation_limit_name(client))];
+        match store.sign_ups().await?.per_day {
+            None => {}
+            Some(0) => {
+                let text = "This host is not accepting new free accounts at the moment.";
+                return Ok(Some(text.to_owned()));
+            }
+            Some(count) => limits.push((RateLimit::per_day(count), sign_up_limit_name(count))),
+        }
+
+        let now = store.database_clock().await?;
+        let mut longest = None;
+        for (limit, name) in limits {
+            let key = self.service.secret.keyed_hash(&name);
+            longest = longest.max(store.rate_limit_wait(&key, limit, now).await?);
+        }
+        Ok(longest.map(|wait| {
+            format!(
+                "You need not pay if you can wait. The daily limit on free accounts is reached, and \
+                 this network can next sign up free in {}. Reload your app then.",
+                describe_wait(wait)
+            )
+        }))
+    }
+
     /// Returns `true`, and counts the read, if the hourly limit allows a status request to read a
     /// subscription's backup from the bucket. The limit exists because anyone can request the
     /// status of a newly generated key, and each read costs requests to the bucket.
@@ -226,8 +258,8 @@ impl RateLimits {
         charge(&self.backup_reads, ()).is_ok()
     }
 
-    /// Refuses a sign-up if `wait` is set. Apps show the error's text to the user, so the text
-    /// gives the reason and the time to wait.
+    /// Refuses a sign-up if `wait` is set. The reference app hides this text and offers a payment,
+    /// whose checkout has [`RateLimits::describe_sign_up_limit`].
     fn reject_sign_up(&self, wait: Option<Duration>, reason: &str) -> Result<(), ApiError> {
         let Some(wait) = wait else {
             return Ok(());
@@ -259,6 +291,14 @@ impl RateLimits {
         let now = store.database_clock().await?;
         Ok(store.charge_rate_limit(&key, limit, now).await?)
     }
+}
+
+fn creation_limit_name(client: AddressKey) -> String {
+    format!("creation {}", client.site().address())
+}
+
+fn sign_up_limit_name(per_day: u32) -> String {
+    format!("free sign-ups {per_day}")
 }
 
 fn describe_wait(wait: Duration) -> String {

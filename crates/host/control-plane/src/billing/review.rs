@@ -158,6 +158,9 @@ impl Reviewer<'_> {
         }
 
         let before = subscription.lifecycle.clone();
+        let ledgers = &self.ledgers;
+        Box::pin(ledgers.update_pool(&mut subscription, clocks.now, is_restoring)).await?;
+        let is_pooled = before.pool.or(subscription.lifecycle.pool).is_some();
         if subscription.can_resume(policy, clocks.now) {
             match Box::pin(self.offline.settle_service(&subscription, None, clocks.now)).await? {
                 Settlement::Settled => subscription.lifecycle.resume(clocks.latest),
@@ -222,8 +225,14 @@ impl Reviewer<'_> {
             store.apply_pause(&referrer).await?;
         }
         deadlines.extend(self.ledgers.meter(&mut subscription, &measured).await?);
-        let unpaid_from = Some(subscription.unpaid_from());
-        deadlines.extend(unpaid_from.filter(|at| (clocks.now + 1..u64::MAX).contains(at)));
+        let mut ends = vec![subscription.unpaid_from()];
+        if is_pooled {
+            store.copy_pool_dates(&id).await?;
+            // The next member pays from then on.
+            ends.push(subscription.ledger.balance().depleted_at());
+        }
+        ends.retain(|at| (clocks.now + 1..u64::MAX).contains(at));
+        deadlines.extend(ends);
 
         let mut idle_at = None;
         if policy.free_tier_for(&id).is_some() {
@@ -254,7 +263,11 @@ impl Reviewer<'_> {
         stored
             .passed
             .retain(|passed| !deleted.contains(&passed.space));
-        let bytes = stored.evaluate(&limits, clocks.trusted).bytes;
+        let bytes = if subscription.payer() == id {
+            stored.evaluate(&limits, clocks.trusted).bytes
+        } else {
+            0
+        };
         store
             .record_usage(&id, bytes, idle_at, sweep_at, clocks.now)
             .await?;

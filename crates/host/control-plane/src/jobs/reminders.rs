@@ -248,8 +248,9 @@ impl Reminders<'_> {
             next.seal(&id, self.secret)
         };
 
-        let hits = self.store.recent_usage(&recipient.subscription).await?.hits;
-        let measured = self.store.subscription_with_size(&recipient.subscription);
+        let payer = (subscription.as_ref()).map_or(recipient.subscription, Subscription::payer);
+        let hits = self.store.recent_usage(&payer).await?.hits;
+        let measured = self.store.subscription_with_size(&payer);
         let bytes = measured.await?.map_or(0, |found| found.bytes);
         // Read the time again. The review may have recorded that the service ended slightly after
         // `clocks.now`, and that end must not appear to be in the future.

@@ -11,7 +11,7 @@ use minca_hosting::subscription::{Subscription, SubscriptionId};
 
 use super::Pages;
 use super::page;
-use crate::billing::{ADMISSION_NOTE, provider_failure};
+use crate::billing::provider_failure;
 use crate::http::ApiError;
 use crate::links::{Link, PAY_PATH};
 use crate::providers::payments::{CheckoutOutcome, RenewalChange};

@@ -58,7 +58,7 @@ impl NoPayee {
             NoPayee::Subscription => (
                 "This link takes no payment now",
                 "If you have just paid, there is nothing more to do. \
-                 The hosting settings of your app show the subscription.",
+                 The hosting settings of your app show the balance.",
             ),
         };
         (title, text.to_owned())

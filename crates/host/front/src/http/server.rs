@@ -314,7 +314,7 @@ impl Connection {
         self.json_rejection(Rejection::Address, body)
     }
 
-    /// A rejection with an error body that apps show to the user (08 §6.3).
+    /// A rejection with an error body that a client can show (08 §6.3).
     fn json_rejection(&self, rejection: Rejection, body: &'static str) -> Response<Body> {
         let mut response = self.rejection(rejection);
         let headers = response.headers_mut();

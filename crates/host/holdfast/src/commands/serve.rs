@@ -160,8 +160,7 @@ fn banner(host: &Host, config: &Config) -> String {
     if host.has_front() {
         text += &format!("{}\n", hosting_notice(config, host.address()));
         if config.hosting.enabled && config.hosting.is_private() {
-            text +=
-                "The app then shows a code. Admit its account with `holdfast admin allow CODE`.\n";
+            text += "This host is private. Choose Copy ID in the app's account menu, run `holdfast admin allow ID`, and reload the app.\n";
         }
     }
 

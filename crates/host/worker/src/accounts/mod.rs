@@ -174,6 +174,18 @@ impl Accounts {
         if let Some(policy) = &self.policy {
             let mut listed = self.read_payers(space).await?;
             listed.retain(|payer| payer.found.subscription.is_served());
+            // A pool has only its payer's allowances. That payer may just have left.
+            let payers_of_pools: Vec<_> = listed
+                .iter()
+                .map(|payer| &payer.found.subscription)
+                .filter(|subscription| subscription.payer() == subscription.id)
+                .map(|subscription| subscription.id)
+                .collect();
+            listed.retain(|payer| {
+                let subscription = &payer.found.subscription;
+                subscription.payer() == subscription.id
+                    || !payers_of_pools.contains(&subscription.payer())
+            });
             for SpacePayer {
                 found,
                 usage: recorded,

@@ -170,12 +170,14 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
     })
 }
 
-/// The account that an attach request is for, if the request has a valid invite which that account
-/// signed. The sender may be anyone who holds that invite. `now` is in Unix seconds.
-pub fn proven_account(body: &[u8], now: u64) -> Option<Did> {
+/// The account and the carry space that an attach request is for, if the request has a valid invite
+/// which that account signed. The sender may be anyone who holds that invite. `now` is in Unix
+/// seconds.
+pub fn proven_attachment(body: &[u8], now: u64) -> Option<(Did, ContentId)> {
     let body = json::from_slice(body, MAX_MESSAGE_DEPTH).ok()?;
     let (account, invite) = parse_body(&body)?;
-    parse_invite(invite, &account, now).ok().map(|_| account)
+    let invited = parse_invite(invite, &account, now).ok()?;
+    Some((account, invited.constitution.id()))
 }
 
 /// Parses the stored invite of an attached carry space, for example at startup.

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::actions::Action;
 use super::debits::Debit;
 use super::policy::Policy;
+use super::pool::Pool;
 use super::retention::{Cause, Clocks, Ending, Notice, PaymentAttempt, Retention};
 use super::{INVOICE_TTL_SECONDS, State, Subscription, SubscriptionId};
 use crate::billing::Money;
@@ -72,6 +73,9 @@ pub struct Lifecycle {
     /// The operator has raised the allowances to those of a paid plan that stores this many bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allowance_size: Option<u64>,
+    /// What the subscriptions with its carry space pay for together, if there are several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pool: Option<Pool>,
     /// The notices and their dates.
     pub retention: Retention,
     /// The monthly payments at the payment provider, oldest first.
@@ -474,12 +478,12 @@ impl Subscription {
     /// Until when monthly payments can be relied on to prevent an end of service at `end`. `None`
     /// if they fail, are too small, or come too late.
     pub(crate) fn renewed_until(&self, end: u64) -> Option<u64> {
-        let renewals = self.lifecycle.renewals.iter();
-        let working = renewals.filter(|renewal| renewal.is_working());
-        let total = (working.clone()).fold(Money::ZERO, |sum, renewal| sum + renewal.amount);
-        let next_at = working.map(|renewal| renewal.next_at).max()?;
-        let is_enough = total >= self.ledger.terms().monthly_rate && next_at < end;
-        is_enough.then(|| next_at.saturating_add(RENEWAL_OVERDUE_SECONDS))
+        let rate = self.ledger.terms().monthly_rate;
+        let next_at = match self.active_pool() {
+            Some(pool) => pool.renews_at,
+            None => next_renewal(self.lifecycle.renewals.iter(), rate),
+        }?;
+        (next_at < end).then(|| next_at.saturating_add(RENEWAL_OVERDUE_SECONDS))
     }
 
     /// When a free account with the idle deadline `idle_at` counts as idle. The idle period starts
@@ -510,6 +514,17 @@ impl Subscription {
         let at = end.max(first_payment_by).max(invoice_ends_at);
         Some(at.max(kept_until)).filter(|at| *at < u64::MAX)
     }
+}
+
+/// When all of the working `renewals` will have been paid again, if they total `monthly_rate`.
+pub(super) fn next_renewal<'a>(
+    renewals: impl Iterator<Item = &'a Renewal> + Clone,
+    monthly_rate: Money,
+) -> Option<u64> {
+    let working = renewals.filter(|renewal| renewal.is_working());
+    let total = (working.clone()).fold(Money::ZERO, |sum, renewal| sum + renewal.amount);
+    let next_at = working.map(|renewal| renewal.next_at).max();
+    next_at.filter(|_| total >= monthly_rate)
 }
 
 /// The idle deadline of an account that is active at `now`. It is rounded up to midnight, so that

@@ -7,6 +7,7 @@ pub mod debits;
 pub mod document;
 pub mod lifecycle;
 pub mod policy;
+pub mod pool;
 pub mod references;
 pub mod retention;
 pub mod self_funded;
@@ -194,11 +195,19 @@ impl Subscription {
         let paid_until = self.granted_until(policy);
         let is_free = policy.is_free || policy.free_tier_for(&self.id).is_some();
         let balance = self.ledger.balance();
-        if is_free || paid_until >= now || balance.depleted_at() > now {
+        let pool = self.lifecycle.pool;
+        if is_free
+            || paid_until >= now
+            || balance.depleted_at() > now
+            || pool.is_some_and(|pool| pool.paid_until > now)
+        {
             return State::Active;
         }
         let is_in_grace = paid_until.saturating_add(policy.grace_seconds) >= now;
-        if (paid_until > 0 && is_in_grace) || balance.lapses_at() > now {
+        if (paid_until > 0 && is_in_grace)
+            || balance.lapses_at() > now
+            || pool.is_some_and(|pool| pool.lapses_at > now)
+        {
             return State::Grace;
         }
         State::Lapsed
@@ -216,6 +225,11 @@ impl Subscription {
 
     /// When the grace period ends or ended, in Unix seconds. 0 if there never was one.
     pub fn lapses_at(&self, policy: &Policy) -> u64 {
+        let pooled = self.lifecycle.pool.map_or(0, |pool| pool.lapses_at);
+        self.own_lapses_at(policy).max(pooled)
+    }
+
+    fn own_lapses_at(&self, policy: &Policy) -> u64 {
         let granted = self.granted_grace_ends_at(policy);
         granted.max(self.ledger.balance().lapses_at())
     }
@@ -228,9 +242,17 @@ impl Subscription {
         }
     }
 
-    /// A status's `paidUntil`: the later of the operator's date and the balance's estimate.
+    /// The later of the operator's date and the estimate for the balance.
     pub fn effective_paid_until(&self, now: u64) -> u64 {
-        self.paid_until.max(self.ledger.balance().paid_until(now))
+        self.paid_until.max(self.estimate(now))
+    }
+
+    /// When the balance runs out, or those of its pool do. 0 before any payment.
+    fn estimate(&self, now: u64) -> u64 {
+        match self.active_pool() {
+            Some(pool) => pool.paid_until,
+            None => self.ledger.balance().paid_until(now),
+        }
     }
 
     /// The plan at `now`, if the free tier applies. The operator's date counts as payment.
@@ -240,9 +262,14 @@ impl Subscription {
         policy.free_tier_for(&self.id).map(|_| plan)
     }
 
-    /// The first second that neither the operator's date nor the balance covers, with a few more
-    /// days while a monthly payment is due.
+    /// The first second that neither the operator's date nor the balance nor the pool covers, with
+    /// a few more days while a monthly payment is due.
     pub fn unpaid_from(&self) -> u64 {
+        let pooled = self.lifecycle.pool.map_or(0, |pool| pool.unpaid_from);
+        self.own_unpaid_from().max(pooled)
+    }
+
+    fn own_unpaid_from(&self) -> u64 {
         let granted = self.paid_until.saturating_add(1);
         granted.max(self.covered_until())
     }
@@ -277,6 +304,7 @@ impl Subscription {
             return false;
         }
         (self.lifecycle.left_at, self.lifecycle.stopped) = (None, None);
+        self.lifecycle.pool = None;
         self.revision += 1;
         true
     }

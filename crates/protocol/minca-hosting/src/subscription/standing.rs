@@ -166,7 +166,7 @@ impl Standing {
 
         let state = ServiceState::of(subscription, &kept_by_others, policy, now);
         // After a refund, the balance's date can precede the subscription.
-        let estimate = Some(ledger.balance().paid_until(now));
+        let estimate = Some(subscription.estimate(now));
         let estimate = estimate
             .filter(|at| *at >= subscription.created_at)
             .unwrap_or(0);

@@ -12,12 +12,18 @@ use super::policy::Policy;
 use super::retention::{Cause, Notice};
 use super::{Plan, State, Subscription, SubscriptionId};
 use crate::billing::Money;
-use crate::constants::STATUS_LABEL;
+use crate::constants::{DAY, STATUS_LABEL};
 use crate::json_writer::{ObjectWriter, canonical_string};
 use crate::limits_report::LimitsReport;
 use crate::offline::Quote;
 use crate::quota::QuotaReport;
 use crate::shared_space_limit::Reasons;
+
+/// Apps show an account's `paidUntil` without its year, so an estimate is at most this far ahead.
+const SHOWN_HORIZON_SECONDS: u64 = 300 * DAY;
+
+/// That horizon advances in steps, because apps answer each new date with a write.
+const SHOWN_STEP_SECONDS: u64 = 30 * DAY;
 
 /// A subscription's status, as reported by the host.
 #[derive(Clone, Debug, PartialEq)]
@@ -30,6 +36,9 @@ pub struct Status {
     pub state: State,
     /// End of the paid period, in Unix seconds, or 0 before any payment.
     pub paid_until: u64,
+    /// The earlier date that apps are given instead, if they could not show `paid_until`. The
+    /// payload then has this as `paidUntil`, and `paid_until` as `lastsUntil`.
+    pub shown_until: Option<u64>,
     /// Whether payment renews automatically.
     pub renews: bool,
     /// Whether a carry space is attached or, for a self-funded space, whether the space is hosted.
@@ -280,6 +289,7 @@ impl Status {
             host,
             state: State::None,
             paid_until: 0,
+            shown_until: None,
             renews: false,
             is_carrying: false,
             spaces: 0,
@@ -329,6 +339,11 @@ impl Status {
 
         match id {
             SubscriptionId::Account(_) => {
+                let horizon =
+                    (now - now % SHOWN_STEP_SECONDS).saturating_add(SHOWN_HORIZON_SECONDS);
+                let shown_until = horizon.max(subscription.paid_until);
+                status.shown_until = (shown_until < status.paid_until).then_some(shown_until);
+
                 // True during the retention after a lapse too, so that apps keep the subscription.
                 status.is_carrying = subscription.carry.is_some() && lifecycle.left_at.is_none();
                 status.quota = status.plan.and(subscription.quota(policy, now));
@@ -378,7 +393,7 @@ impl Status {
         out.add("subscription", self.subscription.to_string());
         out.add("host", self.host.to_string());
         out.add("state", self.state.as_str());
-        out.add("paidUntil", self.paid_until);
+        out.add("paidUntil", self.shown_until.unwrap_or(self.paid_until));
         out.add("renews", self.renews);
         out.add("carrying", self.is_carrying);
         out.add("spaces", self.spaces);
@@ -399,6 +414,7 @@ impl Status {
         out.add_optional("over", (!over.is_empty()).then_some(over));
         out.add_optional("usage", self.usage.map(SpaceUsage::to_json));
 
+        out.add_optional("lastsUntil", self.shown_until.and(Some(self.paid_until)));
         out.add_optional("deleteAt", self.delete_at());
         let notices = Value::array(self.notices.iter().map(StatedNotice::to_json));
         out.add_optional("notices", (!self.notices.is_empty()).then_some(notices));
@@ -489,7 +505,8 @@ impl Status {
             subscription: SubscriptionId::parse(string("subscription")?).ok()?,
             host: Did::parse(string("host")?).ok()?,
             state: State::parse(string("state")?)?,
-            paid_until: number("paidUntil")?,
+            paid_until: number("lastsUntil").unwrap_or(number("paidUntil")?),
+            shown_until: number("lastsUntil").and(number("paidUntil")),
             renews: boolean("renews")?,
             is_carrying: boolean("carrying")?,
             spaces: number("spaces")?,

@@ -15,6 +15,14 @@ pub const SUSPENSION: &str = "The subscription or its account is suspended, and 
 /// What closed sign-ups mean.
 pub const CLOSED: &str = "This host takes no new customers.";
 
+/// What a private host tells a payer whose account it does not know yet.
+pub const ADMISSION: &str = "This host is private: it hosts nothing until its operator has admitted \
+    your account, and a payment does not admit you.";
+
+/// How the user of an app gets onto a private host.
+pub const HOW_TO_ASK: &str = "To ask for admission, choose Copy ID in your app's account menu, and \
+    send that ID to the operator. Reload the app once you are admitted.";
+
 /// What the pages of a host with inclusive prices say.
 pub const TAX_INCLUDED: &str = "Prices include any tax.";
 

@@ -392,6 +392,7 @@ mod tests {
             host: did,
             state: State::Active,
             paid_until: 1_790_000_000,
+            shown_until: None,
             renews: true,
             is_carrying: true,
             spaces: 3,

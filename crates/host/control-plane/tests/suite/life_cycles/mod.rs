@@ -3,6 +3,7 @@
 //! The handlers, the leader's jobs, the store, the Stripe client and the SMTP client are the
 //! production code. The tests stand in for the worker, which applies passes and deletes orphans.
 
+mod app_texts;
 mod approval;
 mod books;
 mod browser;
@@ -19,6 +20,7 @@ mod money;
 mod payers;
 mod paying;
 mod payment_page;
+mod pools;
 mod prices;
 mod returning;
 mod rollback;

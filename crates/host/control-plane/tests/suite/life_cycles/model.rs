@@ -34,6 +34,8 @@ const IDLE_DAYS: u64 = 70;
 /// One subscriber, as the subscriber and Stripe know it.
 struct Life {
     user: User,
+    /// A second subscription to the same carry space, which never pays. `None` once either has left.
+    second_key: Option<User>,
     spaces: [ContentId; 2],
     has_address: bool,
     /// Stripe's payments minus its reversals.
@@ -110,6 +112,7 @@ impl Simulation {
         let mut life = Life {
             spaces: [user.space, ContentId::of(user.space.digest())],
             user,
+            second_key: None,
             has_address: self.rng.random_bool(0.7),
             cents: 0,
             refundable: Vec::new(),
@@ -148,6 +151,12 @@ impl Simulation {
             let bytes = *[MB / 20, MB / 2, MB].choose(&mut self.rng).unwrap();
             self.world.resize(space, bytes).await;
             storage.bytes = bytes;
+        }
+
+        if number.is_multiple_of(5) {
+            let second = life.user.with_new_key(1);
+            assert_eq!(second.attach(&self.world).await, 200);
+            life.second_key = Some(second);
         }
 
         life
@@ -227,10 +236,11 @@ impl Simulation {
     /// Leaves or deletes a pass, and returns before the data is deleted.
     async fn save_money(&mut self, life: &mut Life) -> Option<&'static str> {
         let world = &mut self.world;
-        let user = &life.user;
+        let user = &life.user.clone();
         let is_online = world.is_hosted(user.space).await;
         if is_online && self.rng.random_bool(0.5) {
             user.leave(world).await;
+            life.leave_with_second_key(world).await;
             (life.has_left, life.active_at) = (true, now());
             Some("leave")
         } else if is_online {
@@ -283,6 +293,26 @@ impl Simulation {
                 self.count("checked return");
             }
         }
+    }
+
+    /// Checks that a second key is in service for as long as the first.
+    async fn check_second_key(&mut self, life: &Life) {
+        let Some(second) = &life.second_key else {
+            return;
+        };
+        let mut are_served = Vec::new();
+        for user in [&life.user, second] {
+            let found = self.world.store().subscription(&user.id()).await.unwrap();
+            are_served.push(found.is_some_and(|found| found.is_served()));
+        }
+        assert!(
+            are_served != [true, false],
+            "the second key has ended: seed {}, day {}, after {:?}",
+            self.seed,
+            day(now()),
+            life.history
+        );
+        self.count("checked second key");
     }
 
     /// In cents, at the lowest and at the highest price so far.
@@ -454,6 +484,7 @@ impl Simulation {
             }
             8 => {
                 let (_, response) = user.leave(world).await;
+                life.leave_with_second_key(world).await;
                 life.has_left = true;
                 self.read_status(life, &payload(&response)).await;
                 "leave"
@@ -794,6 +825,7 @@ impl Simulation {
         for life in lives {
             self.read_mail(life).await;
             self.check_settings(life).await;
+            self.check_second_key(life).await;
             self.check_deletions(life).await;
             self.check_returns(life).await;
         }
@@ -801,6 +833,13 @@ impl Simulation {
 }
 
 impl Life {
+    /// An app that leaves closes its carry space, which ends every subscription to it.
+    async fn leave_with_second_key(&mut self, world: &World) {
+        if let Some(second) = self.second_key.take() {
+            second.leave(world).await;
+        }
+    }
+
     fn note(&mut self, event: impl Into<String>) {
         self.history.push((day(now()), event.into()));
     }

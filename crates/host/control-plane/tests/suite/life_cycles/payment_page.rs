@@ -34,7 +34,9 @@ async fn assert_estimate_holds(world: &mut World, user: &User) {
     user.pay(world, dollars).await;
     world.run_jobs().await;
     assert!(world.is_hosted(user.space).await);
-    let paid_until = user.status(world).await["paidUntil"].as_u64().unwrap();
+    let status = user.status(world).await;
+    let paid_until = status.get("lastsUntil").unwrap_or(&status["paidUntil"]);
+    let paid_until = paid_until.as_u64().unwrap();
     let date = paid_until.long_date();
     assert!(
         estimate.ends_with(&format!("until {date}.")),

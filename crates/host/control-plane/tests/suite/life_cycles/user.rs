@@ -64,6 +64,15 @@ impl User {
         }
     }
 
+    /// The same account and carry space with another subscription key, as after a recovery.
+    pub(super) fn with_new_key(&self, key: u64) -> User {
+        User {
+            subscription: identity_key(&seed(&format!("key {key} of"), self.number)),
+            address: format!("key{key}.{}", self.address),
+            ..self.clone()
+        }
+    }
+
     /// Pays, unless `dollars` is 0, and then subscribes, confirms an address and stores `bytes`.
     pub(super) async fn sign_up(world: &mut World, number: u64, dollars: u64, bytes: u64) -> User {
         let user = User::new(number);

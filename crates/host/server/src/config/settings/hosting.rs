@@ -42,12 +42,13 @@ table! {
         #[arg(value_name = "URL", value_parser = origin)]
         pub url: Option<String>,
 
-        /// The price that apps show before subscribing, such as "$4 a month" [default:
-        /// `billing.price-per-gb` in words, if that is set]
+        /// The price in words for the public page, such as "$4 a month". The reference app ignores
+        /// it if there is a price per GB [default: `billing.price-per-gb` in words, if that is set]
         #[arg(value_name = "TEXT", default_value = "", hide_default_value = true)]
         pub price: String,
 
-        /// URL of the terms of service [default: none]
+        /// URL of the terms of service, which the public page and each checkout link to. The
+        /// reference app does not show it [default: none]
         #[arg(value_name = "URL", default_value = "", hide_default_value = true)]
         pub terms: String,
 

@@ -215,7 +215,8 @@ impl Simulation {
         } else if matches!(state, "left" | "stopped" | "suspended") {
             assert_eq!(view["paid_until"], 0, "{context}");
         } else if status["paidUntil"].as_u64() >= view["created_at"].as_u64() {
-            assert_eq!(status["paidUntil"], view["paid_until"], "{context}");
+            let stated = status.get("lastsUntil").unwrap_or(&status["paidUntil"]);
+            assert_eq!(*stated, view["paid_until"], "{context}");
         } else {
             assert_eq!(view["paid_until"], 0, "{context}");
         }

@@ -55,6 +55,19 @@ impl Store {
         }
     }
 
+    /// Returns the time to wait if `key` is throttled at `now`, without counting a request.
+    pub fn rate_limit_wait<'a>(
+        &'a self,
+        key: &'a [u8; 32],
+        limit: RateLimit,
+        now: u64,
+    ) -> StoreFuture<'a, Option<Duration>> {
+        let op = Operation::new("rate_limit_wait", "rate_limit");
+        self.run(op, async move {
+            Ok(limit.wait(self.read_optional(SELECT, &[key]).await?, now))
+        })
+    }
+
     /// Deletes the keys whose rate limit has fully refilled, and returns how many there were.
     pub fn prune_rate_limits(&self, now: u64) -> StoreFuture<'_, u64> {
         let op = Operation::new("prune_rate_limits", "rate_limit");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use minca_hosting::billing::{Entry, LedgerState, Posting, Terms};
-use minca_hosting::subscription::SubscriptionId;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use serde::Serialize;
 use store_macros::operation;
@@ -43,11 +43,13 @@ const BALANCE: &str = "SELECT state FROM balances WHERE id = $1";
 pub(crate) const BALANCES: &str = "SELECT b.state, b.id
     FROM unnest($1::text[]) AS requested (name) INNER JOIN balances b ON b.id = requested.name";
 
+const SET_DATES: &str = "UPDATE subscriptions SET depleted_at = $2, lapses_at = $3 WHERE id = $1";
+
 const COPY_DATES: Sql = Sql::PerDatabase {
     postgres: "UPDATE subscriptions s SET depleted_at = new.depleted_at, lapses_at = new.lapses_at
         FROM unnest($1::text[], $2::bigint[], $3::bigint[]) AS new (id, depleted_at, lapses_at)
         WHERE s.id = new.id",
-    sqlite: "UPDATE subscriptions SET depleted_at = $2, lapses_at = $3 WHERE id = $1",
+    sqlite: SET_DATES,
 };
 
 pub(crate) const ANY_EMPTY: &str =
@@ -308,15 +310,42 @@ pub(super) async fn restore_dates(
     tx.execute_batch(COPY_DATES, columns).await.map(drop)
 }
 
+impl Store {
+    /// Makes the dates by which lists and totals select a subscription include those of its pool.
+    /// A ledger entry resets them to the balance's, and requests the review that calls this.
+    pub fn copy_pool_dates<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, ()> {
+        let op = Operation::new("copy_pool_dates", "maintenance");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            let sql = "SELECT depleted_at, lapses_at FROM subscriptions WHERE id = $1 FOR UPDATE";
+            let stored: Option<(u64, u64)> = tx.fetch_optional(sql, &[id]).await?;
+            if let Some(found) = tx
+                .fetch_optional::<Subscription>(subscriptions::BY_ID, &[id])
+                .await?
+            {
+                let balance = found.ledger.balance();
+                let mut dates = (balance.depleted_at(), balance.lapses_at());
+                if let Some(pool) = found.lifecycle.pool {
+                    dates = (dates.0.max(pool.paid_until), dates.1.max(pool.lapses_at));
+                }
+                let as_stored = |at: u64| at.min(i64::MAX.cast_unsigned());
+                if stored != Some((as_stored(dates.0), as_stored(dates.1))) {
+                    tx.execute(SET_DATES, &[id, &dates.0, &dates.1]).await?;
+                }
+            }
+            tx.commit().await
+        })
+    }
+}
+
 async fn copy_dates(
     tx: &mut Transaction<'_>,
     id: &SubscriptionId,
     state: &LedgerState,
 ) -> StoreResult<()> {
     let balance = state.balance();
-    let sql = "UPDATE subscriptions SET depleted_at = $2, lapses_at = $3 WHERE id = $1";
     let params: Params = &[id, &balance.depleted_at(), &balance.lapses_at()];
-    tx.execute(sql, params).await.map(drop)
+    tx.execute(SET_DATES, params).await.map(drop)
 }
 
 fn encode(value: &impl Serialize) -> StoreResult<Vec<u8>> {

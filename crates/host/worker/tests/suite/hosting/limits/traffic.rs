@@ -3,8 +3,11 @@
 
 use minca_hosting::allowances::{Scope, Traffic};
 use minca_hosting::limits_report::LimitWarning;
+use minca_hosting::pool::Pool;
+use minca_hosting::subscription::Subscription;
 use minca_record::files::{FileId, FileRef};
 use minca_sync::message::{Message, PartSelection, write_want_file};
+use store::SubscriptionChange;
 use testkit::signer::{key, space, version_id};
 use testkit::sync_client::CopyKind;
 
@@ -119,6 +122,35 @@ async fn small_messages_are_bounded_too_and_arrive_in_the_end() {
     device
         .run_until(&mut fixture, async |device, _| device.pending().is_empty())
         .await;
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn a_second_subscription_to_a_carry_space_adds_no_allowance() {
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
+    let (space, _) = fixture.personal_space(&mut account, 2).await;
+    let pool = Some(Pool {
+        payer: id(&account),
+        paid_until: 0,
+        unpaid_from: 0,
+        lapses_at: 0,
+        renews_at: None,
+    });
+    let mut second = Subscription::new(id(&Account::new(2)), 2);
+    second.carry = Some(account.carry());
+    second.lifecycle.pool = pool;
+    let change = SubscriptionChange::new(&second, None);
+    fixture.store.write_subscription(&change).await.unwrap();
+    fixture = fixture
+        .use_up(&account, Traffic::Egress, &Scope::ALL, NOTHING)
+        .await;
+
+    let mut device = Device::new(&account.key, &space);
+    device.connect(&mut fixture, 2).await;
+    device.push(&mut fixture, 100, 0).await;
+    device.settle(&mut fixture).await;
+    assert_eq!(device.pending().len(), 1);
 }
 
 #[tokio::test]
