@@ -66,9 +66,9 @@ async fn the_exit_code_reports_whether_there_are_differences() {
 
     populated.kit.restart().await;
     let running = run().await;
-    assert!(!running.status.success() && running.stdout.is_empty());
-    let text = String::from_utf8(running.stderr).unwrap();
-    assert!(text.contains("stop the host first"), "{text}");
+    assert!(!running.status.success() && running.stderr.is_empty());
+    let text = String::from_utf8(running.stdout).unwrap();
+    assert!(text.contains("\"segment\""), "{text}");
 
     // The running host repairs one space, or everything.
     let id = populated.space.id().to_string();

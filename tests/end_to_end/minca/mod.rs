@@ -1,6 +1,7 @@
 //! Runs Minca's real library, web app and host against this tree. The scenarios are in `tests/minca`.
 
 mod holdfast_host;
+mod migration;
 mod reference_host;
 mod scenario;
 

@@ -1,6 +1,7 @@
 //! Holdfast's clients with the real `minca host`.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Stdio;
 
 use client_cli::demo::{DemoOptions, run_demo};
@@ -14,6 +15,27 @@ use tokio::process::{Child, Command};
 use super::scenario;
 use crate::support::{BINARY, WAIT, expect_success, responds_with};
 
+/// The command that runs `minca host` in the data `folder`.
+pub fn command(folder: &Path, address: SocketAddr) -> Command {
+    let mut command = Command::new(scenario::installation().join("node_modules/.bin/minca"));
+    command
+        .args(["host", "--host=127.0.0.1"])
+        .arg(format!("--port={}", address.port()))
+        .arg("--data")
+        .arg(folder)
+        // The host takes its bucket and its payment keys from variables.
+        .env_clear()
+        .env("PATH", std::env::var_os("PATH").unwrap())
+        .env("HOME", folder)
+        .stdin(Stdio::null())
+        .kill_on_drop(true);
+    command
+}
+
+pub async fn until_serving(address: SocketAddr) {
+    testkit::eventually!(responds_with(address, "/.well-known/minca-host", 200, "did").await);
+}
+
 /// A free `minca host`. Dropping it kills the process.
 struct ReferenceHost {
     _process: Child,
@@ -23,25 +45,13 @@ struct ReferenceHost {
 
 impl ReferenceHost {
     async fn start() -> ReferenceHost {
-        let program = scenario::installation().join("node_modules/.bin/minca");
         let folder = tempfile::tempdir().unwrap();
         let port = reserve_port();
-        let process = Command::new(program)
-            .args(["host", "--free", "--host=127.0.0.1"])
-            .arg(format!("--port={}", port.address().port()))
-            .arg("--data")
-            .arg(folder.path())
-            // The host takes its bucket and its payment keys from variables.
-            .env_clear()
-            .env("PATH", std::env::var_os("PATH").unwrap())
-            .env("HOME", folder.path())
-            .stdin(Stdio::null())
-            .kill_on_drop(true)
+        let process = command(folder.path(), port.address())
+            .arg("--free")
             .spawn()
             .unwrap();
-        testkit::eventually!(
-            responds_with(port.address(), "/.well-known/minca-host", 200, "did").await
-        );
+        until_serving(port.address()).await;
         ReferenceHost {
             _process: process,
             port,

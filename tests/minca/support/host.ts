@@ -36,6 +36,16 @@ export class Host {
     return request(`allow ${account}`);
   }
 
+  /** Pays into a subscription's balance, without a checkout page from the host. */
+  fund(subscription: string): Promise<void> {
+    return request(`fund ${subscription}`);
+  }
+
+  /** Replaces `minca host` with Holdfast, at the same address. */
+  migrate(): Promise<void> {
+    return request("migrate");
+  }
+
   /** Sends SIGKILL to every process of the host. */
   kill(): Promise<void> {
     return request("kill");

@@ -31,7 +31,7 @@ declare module "@minca/core" {
   }
 
   export interface Subscription {
-    status: { state: string; carrying: boolean } | null;
+    status: { subscription: string; state: string; carrying: boolean; balance?: number } | null;
     error?: string;
   }
 

@@ -14,6 +14,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// A step of a restore, of its rehearsal, or of a recovery from a rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestorePhase {
+    /// Copies a reference host's database into the bucket. Has no count.
+    Copy,
     /// Converts a reference host's bucket. Has no count.
     Conversion,
     /// Waits for another process to finish the recovery, or for its leases to expire. Has no count.
@@ -49,6 +51,9 @@ pub struct RestoreStatus {
 impl fmt::Display for RestoreStatus {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (action, item) = match self.phase {
+            RestorePhase::Copy => {
+                return formatter.write_str("copying the reference host's database to the bucket");
+            }
             RestorePhase::Conversion => {
                 return formatter.write_str("converting the reference host's bucket");
             }

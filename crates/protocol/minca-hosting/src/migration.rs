@@ -9,7 +9,9 @@ use crate::subscription::SubscriptionId;
 /// The ledger key of an imported fund.
 pub const OPENING_KEY: &str = "import:balance";
 
-const TERMS_KEY: &str = "import:usage";
+/// The ledger key of the first terms. That entry is dated at the imported balance's last write,
+/// which [`may_be_imported`] needs.
+pub const TERMS_KEY: &str = "import:usage";
 
 /// The size that the reference host charges for before it has measured one.
 const UNMEASURED_BYTES: u64 = 1_000_000_000;
@@ -23,20 +25,24 @@ pub struct ReferenceFund {
     opening: Opening,
     /// Excludes an account's free quota.
     billed_bytes: u64,
+    written_at: u64,
 }
 
 impl ReferenceFund {
-    /// Parses `{balance, at, bytes?, last?, ran?: {at, lent, spent?}}`, ignoring other members.
-    /// Fractions are rounded up. Returns `None` if one of these members is invalid.
+    /// Parses `{balance, at, bytes?, most?, revived?, ran?: {at, lent, spent?}}`, ignoring other
+    /// members. Fractions are rounded up. Returns `None` if one of these members is invalid.
     pub fn parse(document: &[u8]) -> Option<ReferenceFund> {
         let fund: Value = serde_json::from_slice(document).ok()?;
         let money = |value: &Value| integer(value).map(Money::from_micros);
         let unsigned = |value: &Value| u64::try_from(integer(value)?).ok();
         let amount = money(&fund["balance"])?;
         let settled_at = unsigned(&fund["at"])?;
+        // The largest payment, but no more than a payment that revived the fund has left in it.
+        let largest = fund.get("most").map_or(Some(amount), money)?;
+        let revived = fund.get("revived").map_or(Some(largest), money)?;
         let mut opening = Opening {
             amount,
-            overdraft_limit: fund.get("last").map_or(Some(amount), money)?,
+            overdraft_limit: largest.min(revived),
             grace_used_seconds: None,
         };
         if let Some(ran) = fund.get("ran").filter(|_| amount <= Money::ZERO) {
@@ -50,7 +56,13 @@ impl ReferenceFund {
         Some(ReferenceFund {
             opening,
             billed_bytes: fund.get("bytes").map_or(Some(UNMEASURED_BYTES), unsigned)?,
+            written_at: settled_at,
         })
+    }
+
+    /// When the reference host last wrote the balance, in Unix seconds.
+    pub fn written_at(&self) -> u64 {
+        self.written_at
     }
 
     /// The balance.
@@ -72,10 +84,19 @@ impl ReferenceFund {
             .map_or(0, |tier| tier.account_bytes);
         let terms = policy.terms(id, self.billed_bytes.saturating_add(free_bytes));
         [
-            entry(TERMS_KEY, Event::Usage(terms), 2, now),
+            entry(TERMS_KEY, Event::Usage(terms), 0, self.written_at.min(now)),
             entry(OPENING_KEY, Event::Opening(self.opening), 3, now),
         ]
     }
+}
+
+/// Whether an imported balance may already contain a payment that was made at `paid_at`, in Unix
+/// seconds. `terms` is the ledger's entry with [`TERMS_KEY`].
+///
+/// The reference host's list of counted payments can be incomplete, so only the operator may credit
+/// such a payment. A later one cannot be in the balance.
+pub fn may_be_imported(terms: &Entry, paid_at: u64) -> bool {
+    paid_at <= terms.at
 }
 
 /// The entry for a payment that is already part of the imported balance. It has the key of the

@@ -267,6 +267,7 @@ impl StripeServer {
             "checkout.session.async_payment_succeeded"
         } else {
             object["status"] = json!("paid");
+            object["status_transitions"] = json!({ "paid_at": account.now() });
             "invoice.paid"
         };
         Payment {
@@ -485,7 +486,7 @@ impl Account {
         let object = self.store(object);
         json!({
             "id": self.new_id("evt"), "object": "event", "type": kind, "livemode": false,
-            "data": { "object": object },
+            "created": self.now(), "data": { "object": object },
         })
     }
 

@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::ops::{Bound, Range};
 
-use bytes::Bytes;
-use futures::TryStreamExt;
+use futures::{TryStreamExt, stream};
 use minca_record::content_id::ContentId;
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileId, FileRef, chunk_len};
 use store::{Store, StoreError};
@@ -18,7 +17,7 @@ use tar::Entry;
 use super::ArchiveError;
 use super::write::{ArchiveWriter, tar_header};
 use crate::error::BucketError;
-use crate::files::{FILE_PART_BYTES, ListedFile, SCAN_RANGE_BYTES, read_batch};
+use crate::files::{ListedFile, SCAN_RANGE_BYTES, read_batch};
 use crate::host_bucket::{HostBucket, READ_ATTEMPTS};
 use crate::keys::{self, FileLocation, WriterId};
 
@@ -246,74 +245,13 @@ pub(super) async fn import_file(
     let Ok(list) = ChunkList::parse(&location.file, entry.size(), list) else {
         return Ok(false);
     };
-    let mut parts = PartReader {
-        entry,
-        list: &list,
-        next_chunk: 0,
+    let size = list.size();
+    let read_chunk = |index| {
+        let mut chunk = Vec::new();
+        let length = chunk_len(size, index).unwrap_or(0);
+        entry.by_ref().take(length).read_to_end(&mut chunk)?;
+        Ok(chunk)
     };
-    if list.size() <= FILE_PART_BYTES {
-        let Some(part) = parts.next_part()? else {
-            return Ok(false);
-        };
-        bucket.put_file(location, part).await?;
-    } else {
-        let upload = bucket.begin_upload(location).await?;
-        match put_parts(bucket, location, &upload, &mut parts).await {
-            Ok(true) => {}
-            failure => {
-                // Ignore a failure to abort the upload. It probably has the same cause as the
-                // upload's own failure, which is the one to report.
-                let _ = bucket.abort_upload(location, &upload).await;
-                return failure;
-            }
-        }
-    }
-    bucket.put_chunk_list(location, &list).await?;
-    Ok(true)
-}
-
-async fn put_parts(
-    bucket: &HostBucket,
-    location: &FileLocation,
-    upload: &str,
-    parts: &mut PartReader<'_, '_, impl Read>,
-) -> Result<bool, ArchiveError> {
-    let mut tags = Vec::new();
-    for index in 0..parts.list.size().div_ceil(FILE_PART_BYTES) {
-        let Some(part) = parts.next_part()? else {
-            return Ok(false);
-        };
-        let index = u32::try_from(index).map_err(|_| BucketError::UploadNotFound)?;
-        let put = bucket.upload_part(location, upload, index, part);
-        tags.push(put.await?);
-    }
-    bucket.complete_upload(location, upload, tags).await?;
-    Ok(true)
-}
-
-/// Splits an archived file into upload parts, verifying each chunk.
-struct PartReader<'a, 'entry, R: Read> {
-    entry: &'a mut Entry<'entry, R>,
-    list: &'a ChunkList,
-    next_chunk: u64,
-}
-
-impl<R: Read> PartReader<'_, '_, R> {
-    /// Reads the chunks of the next part. Returns `None` if one does not match the chunk list.
-    fn next_part(&mut self) -> Result<Option<Vec<Bytes>>, ArchiveError> {
-        let mut part = Vec::new();
-        while (part.len() as u64) < FILE_PART_BYTES / CHUNK_SIZE {
-            let Some(length) = chunk_len(self.list.size(), self.next_chunk) else {
-                break;
-            };
-            let mut chunk = Vec::new();
-            self.entry.by_ref().take(length).read_to_end(&mut chunk)?;
-            if !self.list.matches_chunk(self.next_chunk, &chunk) {
-                return Ok(None);
-            }
-            part.push(Bytes::from(chunk));
-            self.next_chunk += 1;
-        }
-        Ok(Some(part))
-    }
+    let chunks = stream::iter((0..list.chunk_count()).map(read_chunk));
+    bucket.put_checked_file(location, &list, chunks).await
 }

@@ -1,15 +1,67 @@
 //! Multipart file uploads that another process can resume.
 
 use bytes::Bytes;
+use futures::{Stream, TryStreamExt};
+use minca_record::files::{CHUNK_SIZE, ChunkList};
 use object_store::PutPayload;
 use object_store::multipart::PartId;
 
-use super::FileLocation;
+use super::{FILE_PART_BYTES, FileLocation};
 use crate::error::BucketError;
 use crate::host_bucket::HostBucket;
 use crate::keys;
 
 impl HostBucket {
+    /// Uploads a whole file from its `chunks`, one part at a time, and then its chunk list. Returns
+    /// `false`, and stores nothing, if a chunk does not match the list.
+    pub(crate) async fn put_checked_file<E: From<BucketError>>(
+        &self,
+        location: &FileLocation,
+        list: &ChunkList,
+        mut chunks: impl Stream<Item = Result<Vec<u8>, E>> + Unpin,
+    ) -> Result<bool, E> {
+        if list.size() <= FILE_PART_BYTES {
+            let Some(part) = read_part(&mut chunks, list, 0).await? else {
+                return Ok(false);
+            };
+            self.put_file(location, part).await?;
+        } else {
+            let upload = self.begin_upload(location).await?;
+            match self.put_parts(location, &upload, list, &mut chunks).await {
+                Ok(true) => {}
+                failure => {
+                    // Ignore a failure to abort the upload. It probably has the same cause as the
+                    // upload's own failure, which is the one to report.
+                    let _ = self.abort_upload(location, &upload).await;
+                    return failure;
+                }
+            }
+        }
+
+        self.put_chunk_list(location, list).await?;
+        Ok(true)
+    }
+
+    async fn put_parts<E: From<BucketError>>(
+        &self,
+        location: &FileLocation,
+        upload: &str,
+        list: &ChunkList,
+        chunks: &mut (impl Stream<Item = Result<Vec<u8>, E>> + Unpin),
+    ) -> Result<bool, E> {
+        let mut tags = Vec::new();
+        for index in 0..list.size().div_ceil(FILE_PART_BYTES) {
+            let Some(part) = read_part(chunks, list, index).await? else {
+                return Ok(false);
+            };
+            let index = u32::try_from(index).map_err(|_| BucketError::UploadNotFound)?;
+            tags.push(self.upload_part(location, upload, index, part).await?);
+        }
+
+        self.complete_upload(location, upload, tags).await?;
+        Ok(true)
+    }
+
     /// Starts a multipart upload. Returns its id, which any process can use to resume or abort it.
     /// The id is empty if the provider has no upload ids.
     pub async fn begin_upload(&self, location: &FileLocation) -> Result<String, BucketError> {
@@ -20,7 +72,7 @@ impl HostBucket {
 
     /// Uploads the part at the zero-based `index`. Returns the part's ETag, which is needed to
     /// complete the upload. Every part but the last must have
-    /// [`FILE_PART_BYTES`](super::FILE_PART_BYTES) bytes. The part is durable on return. If a part
+    /// [`FILE_PART_BYTES`] bytes. The part is durable on return. If a part
     /// is uploaded again, only its latest ETag is valid.
     ///
     /// # Errors
@@ -95,4 +147,23 @@ impl HostBucket {
             result => result,
         }
     }
+}
+
+/// Reads the next chunks, which form the part at `index`. Returns `None` if one does not match
+/// `list`.
+async fn read_part<E>(
+    chunks: &mut (impl Stream<Item = Result<Vec<u8>, E>> + Unpin),
+    list: &ChunkList,
+    index: u64,
+) -> Result<Option<Vec<Bytes>>, E> {
+    let chunks_per_part = FILE_PART_BYTES / CHUNK_SIZE;
+    let first = index * chunks_per_part;
+    let mut part = Vec::new();
+    for number in first..list.chunk_count().min(first + chunks_per_part) {
+        match chunks.try_next().await? {
+            Some(chunk) if list.matches_chunk(number, &chunk) => part.push(Bytes::from(chunk)),
+            _ => return Ok(None),
+        }
+    }
+    Ok(Some(part))
 }

@@ -3,7 +3,8 @@
 //! [`Restore`] runs as `holdfast restore`, and at start-up if the database is older than the
 //! bucket. Every step can be repeated.
 //!
-//! 1. `migration` converts a reference host's bucket, if that is what it finds.
+//! 1. `migration` converts a reference host's bucket, if that is what it finds. It can first
+//!    complete the bucket from that host's database.
 //! 2. `merge` puts the operators' decisions in force. It then registers the bucket's spaces and
 //!    schedules them for restore. `unknown` decides about those that have a tombstone.
 //! 3. `records` merges subscriptions, ledgers, reminder addresses, the audit log and wallet
@@ -39,10 +40,13 @@ use crate::host_bucket::{FailedObjects, HostBucket};
 use crate::progress::{RestorePhase, RestoreProgress};
 use crate::records::LedgerScope;
 use merge::{Merge, MergeScope};
+use migration::DatabaseCopy;
 
 pub use adoption::adopt_files;
 pub use deferred::merge_deferred_space;
-pub use migration::{Migration, MigrationReport, ReferenceBilling};
+pub use migration::{
+    CopyReport, Migration, MigrationReport, ReferenceBilling, ReferenceDatabase, ReferenceError,
+};
 pub use reconciliation::forget_missing_segments;
 pub use records::{RestoredRecords, restore_records};
 pub use rehearsal::RehearsalReport;
@@ -72,6 +76,12 @@ pub enum RestoreError {
     /// Another process, such as a worker or a command, holds a shard's lease.
     #[error("another process keeps renewing a shard's lease: stop it and retry")]
     ShardBusy,
+    /// The reference host's database cannot be imported.
+    #[error(transparent)]
+    Reference(#[from] ReferenceError),
+    /// The bucket has only a part of the reference host's database.
+    #[error("the copy of host.sqlite was interrupted: repeat `holdfast restore` with `--from`")]
+    PartialCopy,
 }
 
 /// Why the host key cannot be read.
@@ -112,6 +122,8 @@ pub struct RestoreSummary {
     /// bucket. If the summary lists unreadable objects, the bucket was not converted and nothing
     /// was restored.
     pub migration: Option<MigrationReport>,
+    /// What was copied from the reference host's database, if one was given.
+    pub copy: Option<CopyReport>,
 }
 
 /// Restores a database from its bucket. Holds the database, the bucket and the host settings that a
@@ -137,6 +149,25 @@ pub struct Restore<'a> {
 }
 
 impl Restore<'_> {
+    /// Completes the bucket from a reference host's `database`, in preparation for
+    /// [`Restore::migrate`]. A bucket that is already converted only gets the files that it lacks.
+    /// Changes nothing if the database is invalid, or older than the bucket.
+    pub fn copy<'a>(
+        &'a self,
+        database: &'a ReferenceDatabase,
+    ) -> BoxFuture<'a, Result<CopyReport>> {
+        Box::pin(async move {
+            self.progress.begin(RestorePhase::Copy);
+            let copy = DatabaseCopy {
+                database,
+                bucket: self.bucket,
+                secret: &self.secret()?,
+                now: (self.clock)(),
+            };
+            copy.run().await
+        })
+    }
+
     /// Converts a bucket of the protocol's reference implementation to Holdfast's layout, and
     /// returns a report of its contents. If the report lists unreadable objects, nothing was
     /// converted. Returns `None` if the bucket needs no conversion.
@@ -145,9 +176,14 @@ impl Restore<'_> {
             if !self.bucket.needs_migration().await? {
                 return Ok(None);
             }
+            if self.bucket.has_partial_copy().await? {
+                return Err(RestoreError::PartialCopy);
+            }
+
             self.progress.begin(RestorePhase::Conversion);
             let secret = self.secret()?;
-            let migration = Migration::read(self.bucket, &secret).await?;
+            let mut migration = Migration::read(self.bucket, &secret).await?;
+            migration.count_missing_files(self.bucket).await?;
             let report = migration.report();
             if report.unreadable.is_empty() {
                 let watermark = self.store.watermark().await?;

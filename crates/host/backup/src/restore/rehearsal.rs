@@ -1,11 +1,11 @@
 //! Reads everything that a restore would read, and writes nothing.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use minca_hosting::document::BucketSecret;
 use minca_record::content_id::ContentId;
-use minca_record::files::file_refs;
+use minca_record::files::{FileId, file_refs};
 use minca_record::version::Version;
 use store::RecordKind;
 
@@ -71,6 +71,43 @@ impl RehearsalReport {
     }
 }
 
+/// The files that a space's versions name. A segment keeps a superseded version whole until it is
+/// compacted, which may be long after the version's files were deleted.
+#[derive(Default)]
+struct NamedFiles {
+    /// The highest `seq` of each record, by the hash of its key.
+    latest: HashMap<ContentId, u64>,
+    /// Each file with the record and the `seq` that name it. A retained version has the highest.
+    files: HashSet<(FileId, ContentId, u64)>,
+}
+
+impl NamedFiles {
+    fn add(&mut self, version: &Version) {
+        let record = ContentId::of(version.key().as_bytes());
+        let latest = self.latest.entry(record).or_default();
+        *latest = version.seq().max(*latest);
+
+        if !version.is_stub() {
+            let seq = if version.retain() {
+                u64::MAX
+            } else {
+                version.seq()
+            };
+            let files = file_refs(version).into_iter();
+            self.files.extend(files.map(|file| (file.id, record, seq)));
+        }
+    }
+
+    /// The files of the versions that are current or retained.
+    fn into_kept(self) -> HashSet<FileId> {
+        self.files
+            .into_iter()
+            .filter(|(_, record, seq)| Some(seq) >= self.latest.get(record))
+            .map(|(file, _, _)| file)
+            .collect()
+    }
+}
+
 impl HostBucket {
     /// Reads what a restore would read, and reports what it would recover. Needs only read access
     /// to the bucket, and is safe while a host is running.
@@ -132,7 +169,7 @@ impl HostBucket {
         Ok(total)
     }
 
-    async fn rehearse_space(
+    pub(super) async fn rehearse_space(
         &self,
         space: &ContentId,
         budget: &SegmentBudget,
@@ -147,7 +184,7 @@ impl HostBucket {
             Err(error) => return Err(error),
         }
 
-        let mut referenced = HashSet::new();
+        let mut files = NamedFiles::default();
         let mut reserved = None;
         for _ in 0..MAX_LISTINGS {
             let mut missing = 0;
@@ -175,9 +212,7 @@ impl HostBucket {
                 found.unreadable_segments += u64::from(entries.is_none());
                 for version in entries.into_iter().flatten().flat_map(Version::from_json) {
                     versions.insert(version.id());
-                    if !version.is_stub() {
-                        referenced.extend(file_refs(&version).iter().map(|file| file.id));
-                    }
+                    files.add(&version);
                 }
             }
 
@@ -186,6 +221,7 @@ impl HostBucket {
             }
         }
 
+        let mut referenced = files.into_kept();
         // Skip a file that lacks its chunk list or its content, because its upload may still be in
         // progress.
         let listed = self.read_object(|| self.list_files(space)).await;

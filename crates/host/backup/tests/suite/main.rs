@@ -14,6 +14,7 @@ mod foreign_objects;
 mod merge;
 mod migration;
 mod objects;
+mod reference_database;
 mod remote;
 mod requests;
 mod small_objects;

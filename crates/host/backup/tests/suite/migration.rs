@@ -24,7 +24,7 @@ use testkit::accounts::{
 };
 use testkit::flaky_bucket::FlakyBucket;
 
-const PREFIX: &str = "old/host";
+pub const PREFIX: &str = "old/host";
 const WRITER: [u8; 16] = [0xab; 16];
 const NEW_DATABASE: Watermark = Watermark {
     checkpoint: 0,
@@ -32,11 +32,11 @@ const NEW_DATABASE: Watermark = Watermark {
     is_recovering: false,
 };
 
-fn secret() -> BucketSecret {
+pub fn secret() -> BucketSecret {
     BucketSecret::from_host_seed(&[1; _])
 }
 
-fn account(name: &str) -> SubscriptionId {
+pub fn account(name: &str) -> SubscriptionId {
     SubscriptionId::Account(did(name))
 }
 
@@ -50,12 +50,12 @@ async fn put(objects: &InMemory, key: &str, content: &(impl ToString + ?Sized)) 
     put.await.unwrap();
 }
 
-fn open(objects: &Arc<InMemory>) -> HostBucket {
+pub fn open(objects: &Arc<InMemory>) -> HostBucket {
     HostBucket::new(Arc::clone(objects) as _, PREFIX).unwrap()
 }
 
 /// A segment of the carry space with passes for the public and the private space.
-fn passes() -> Vec<u8> {
+pub fn passes() -> Vec<u8> {
     let carry = space("carry").id();
     let carry_key = space_key("carry", "key");
     let pass = |name| {
@@ -76,7 +76,7 @@ fn passes() -> Vec<u8> {
 
 /// A paying account, an account with an invalid invite and a date but no fund, and the debt of a
 /// swept subscription. The private space has no data, and another space has no pass.
-async fn reference_bucket() -> Arc<InMemory> {
+pub async fn reference_bucket() -> Arc<InMemory> {
     let objects = Arc::new(InMemory::new());
     for (name, invite) in [("subscription", carry_invite()), ("other", "old".into())] {
         let owner = did("account").to_string();
@@ -117,7 +117,7 @@ async fn migrate(bucket: &HostBucket) -> Result<MigrationReport, BucketError> {
     write.await.map(|()| report)
 }
 
-async fn assert_converted(objects: &Arc<InMemory>) {
+pub async fn assert_converted(objects: &Arc<InMemory>) {
     let bucket = open(objects);
     let secret = secret();
     assert!(!bucket.needs_migration().await.unwrap());
@@ -133,7 +133,13 @@ async fn assert_converted(objects: &Arc<InMemory>) {
     for id in [space("carry").id(), space("public").id()] {
         assert!(spaces.iter().any(|row| row.space == id && !row.by_operator));
         let writers = bucket.marked_writers(&id).await.unwrap();
-        assert!(writers.contains_key(&WRITER));
+        let segments = bucket.list_segments(&id).await.unwrap();
+        assert!(!segments.is_empty());
+        assert!(
+            segments
+                .iter()
+                .all(|segment| writers.contains_key(&segment.writer))
+        );
     }
     let subscriptions = bucket.list_subscriptions(&secret).try_collect();
     let subscriptions: Vec<Subscription> = subscriptions.await.unwrap();
@@ -169,6 +175,7 @@ async fn a_reference_bucket_is_converted() {
         spaces: 2,
         unnamed_spaces: 1,
         detached_subscriptions: 1,
+        missing_files: 0,
         funds: 2,
         total_balance: minca_hosting::billing::Money::from_micros(500),
         spent_payments: 1,

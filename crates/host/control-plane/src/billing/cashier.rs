@@ -14,6 +14,7 @@ use minca_hosting::wording::describe_closure;
 use minca_record::did::Did;
 use store::{StoreError, SubscriptionChange, SuspensionTarget};
 
+use super::imported::ScreeningError;
 use super::rate_limits::CheckoutBudget;
 use super::wallet::{Invoices, WalletError};
 use super::{RateLimits, SubscriptionService};
@@ -483,6 +484,15 @@ impl Cashier {
         let service = &self.service;
         let id = &transfer.subscription;
         let ledgers = service.ledgers();
+        let postings = match Box::pin(service.payments().screen(transfer)).await {
+            Ok(screened) => screened.postings,
+            Err(ScreeningError::Store(error)) => {
+                tracing::warn!(%error, "could not record a payment event");
+                return Err(error.into());
+            }
+            Err(ScreeningError::Provider(error)) => return Err(provider_failure(error)),
+        };
+
         let record = async {
             let mut renewal = transfer.renewal.as_ref();
             if let Some(RenewalChange::Set(running)) = renewal
@@ -497,9 +507,9 @@ impl Cashier {
             }
 
             let mut is_new = transfer.postings.is_empty();
-            if !is_new {
+            if !postings.is_empty() {
                 let entries = ledgers
-                    .post(id, &transfer.postings, transfer.purpose)
+                    .post(id, postings, transfer.purpose)
                     .await?;
                 is_new = entries
                     .iter()

@@ -15,7 +15,7 @@ use store::{Milestone, Store, StoreError};
 use utoipa::ToSchema;
 
 use super::notices::MAX_RETAINING_PASSES;
-use super::{BillingClock, Ledgers, Notices, OfflineCharges};
+use super::{BillingClock, Ledgers, Notices, OfflineCharges, UncertainPayment};
 use crate::metrics::BillingMetrics;
 use crate::providers::payments::{PaymentAttempts, PaymentProvider, Records};
 
@@ -51,6 +51,10 @@ pub struct ReconcileReport {
     /// Whether the provider lacks a payment of the last 90 days that it listed before, as when the
     /// key is from another account.
     pub lacks_payments: bool,
+    /// The payments that were not credited, because a balance from the reference host may contain
+    /// them.
+    #[serde(default)]
+    pub uncertain_payments: Vec<UncertainPayment>,
 }
 
 impl ReconcileReport {
@@ -116,7 +120,15 @@ impl Payments<'_> {
 
         for transfer in &records.transfers {
             let id = &transfer.subscription;
-            let postings = &transfer.postings;
+            if store.has_postings(id, &transfer.postings).await? {
+                continue;
+            }
+
+            let screened = self.screen(transfer).await?;
+            let postings = screened.postings;
+            // A refund repeats its payment, which has a transfer of its own.
+            let uncertain = screened.uncertain.filter(|_| postings.is_empty());
+            report.uncertain_payments.extend(uncertain);
             if !store.has_postings(id, postings).await? {
                 let entries = self.ledgers.post(id, postings, transfer.purpose).await?;
                 let added = entries
@@ -141,6 +153,15 @@ impl Payments<'_> {
                 added_entries = report.added_entries,
                 invalid = report.invalid,
                 "the ledgers differed from the payment provider's records; check its webhook deliveries"
+            );
+        }
+
+        // Most of these were counted, so they stay. Report them once, not every hour.
+        if previous == 0 && !report.uncertain_payments.is_empty() {
+            tracing::warn!(
+                payments = report.uncertain_payments.len(),
+                "did not credit payments that the reference host may have counted; `holdfast admin \
+                 reconcile` lists them"
             );
         }
 

@@ -51,6 +51,8 @@ pub(super) fn lines(entries: Vec<Entry>, now: u64) -> Vec<Line> {
 /// Names an entry that moves money.
 fn subject(entry: &Entry) -> Option<&'static str> {
     Some(match entry.event {
+        // The earlier balance contains the amount of such a payment.
+        Event::Payment(Money::ZERO) => return None,
         Event::Payment(_) => "Payment",
         Event::Credit(amount) if amount < Money::ZERO => "Deduction by the host",
         Event::Credit(_) => "Credit from the host",

@@ -19,6 +19,9 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use store::{Store, StoreError};
 
+/// How long a checkout page can be paid, in seconds.
+pub(crate) const CHECKOUT_SECONDS: u64 = 24 * 60 * 60;
+
 /// A service that takes payments on its own pages and reports them by webhook.
 #[async_trait]
 pub trait PaymentProvider: Debug + Send + Sync {
@@ -66,6 +69,10 @@ pub trait PaymentProvider: Debug + Send + Sync {
         host: Did,
         id: &str,
     ) -> Result<Option<SubscriptionId>, ProviderError>;
+
+    /// Returns when the payer was charged for the `payment` of a [`PaymentTime::Checkout`], in
+    /// seconds since 1970.
+    async fn charged_at(&self, payment: &str) -> Result<Option<u64>, ProviderError>;
 
     /// Lists the monthly payments to `host` that were started at or after `since`, in seconds since
     /// 1970, and have not ended.
@@ -238,6 +245,22 @@ pub struct Transfer {
     /// What the payer meant the payment for. `None` unless a person started this payment on a
     /// checkout page, so automatic monthly charges, refunds and disputes have `None`.
     pub purpose: Option<PaymentPurpose>,
+    /// When the payment in the first posting was made. `None` if there are no postings.
+    pub paid: Option<PaymentTime>,
+}
+
+/// What is known about the time of a payment, in seconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PaymentTime {
+    /// The money arrived at this time.
+    At(u64),
+    /// The payer paid on a checkout page, some time after it was opened.
+    Checkout {
+        /// When the page was opened.
+        opened_at: u64,
+        /// The id for [`PaymentProvider::charged_at`].
+        payment: String,
+    },
 }
 
 /// What the payer of a payment or a credit meant it for.

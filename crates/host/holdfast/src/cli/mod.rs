@@ -161,8 +161,7 @@ pub(crate) enum Command {
     ///
     /// Workers must be stopped. This registers the spaces and subscriptions in the bucket; the host
     /// then restores the spaces' data in the background after it starts. It also imports a
-    /// reference host's bucket, for which it needs the billing settings that the host will run
-    /// with.
+    /// reference host's data, for which it needs the billing settings that the host will run with.
     Restore(restore::RestoreArgs),
     /// Verify the stored data and its backup in the bucket
     Verify(verify::VerifyArgs),

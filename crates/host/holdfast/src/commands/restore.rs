@@ -1,7 +1,9 @@
 //! `holdfast restore`: rebuilds a lost or outdated database from the bucket.
 
+use std::path::PathBuf;
+
 use anyhow::{Context, Result, bail, ensure};
-use backup::{FailedObjects, MigrationReport, RestoreProgress, RestoreStatus};
+use backup::{CopyReport, FailedObjects, MigrationReport, RestoreProgress, RestoreStatus};
 use clap::Args;
 use terminal::escape_control;
 
@@ -23,6 +25,10 @@ pub struct RestoreArgs {
     /// the host runs
     #[arg(long, conflicts_with = "all")]
     dry_run: bool,
+    /// Take over a stopped reference host from its data folder, which has host.sqlite and host-key.
+    /// The folder is only read
+    #[arg(long, value_name = "FOLDER", conflicts_with = "dry_run")]
+    from: Option<PathBuf>,
     #[command(flatten)]
     config: ConfigArgs,
 }
@@ -81,9 +87,15 @@ async fn run_steps(args: &RestoreArgs, config: &Config, progress: &RestoreProgre
 }
 
 async fn restore(args: &RestoreArgs, config: &Config, progress: &RestoreProgress) -> Result<()> {
-    let restored = recovery::restore_with_progress(config, args.all, progress.clone()).await?;
+    let from = args.from.as_deref();
+    let restored =
+        recovery::restore_with_progress(config, args.all, from, progress.clone()).await?;
+    if let Some(copy) = &restored.copy {
+        print_copy(copy)?;
+    }
     if let Some(migration) = &restored.migration {
         print_migration(migration, config)?;
+        print_next_steps(migration, from.is_some())?;
     }
 
     print_line(format!(
@@ -202,6 +214,54 @@ fn print_failed(failed: &FailedObjects) -> Result<()> {
         print_line(line)?;
     }
     Ok(())
+}
+
+fn print_copy(copy: &CopyReport) -> Result<()> {
+    let files = plural(copy.files, "file");
+    if copy.was_converted {
+        return print_line(format!(
+            "The bucket was converted before, so only the files that it lacked were copied: {files}."
+        ));
+    }
+
+    let versions = plural(copy.versions, "version");
+    print_line(format!("Copied {versions} and {files} from host.sqlite."))?;
+    if copy.damaged_versions > 0 {
+        let versions = plural(copy.damaged_versions, "damaged version");
+        print_line(format!("Warning: skipped {versions}."))?;
+    }
+    if copy.skipped_spaces > 0 {
+        let spaces = plural(copy.skipped_spaces, "space");
+        print_line(format!(
+            "Skipped {spaces} that no subscription or pass names."
+        ))?;
+    }
+    Ok(())
+}
+
+/// Says what the import may lack, before the operator deletes the reference host's data.
+fn print_next_steps(found: &MigrationReport, has_read_database: bool) -> Result<()> {
+    if found.missing_files > 0 {
+        let remedy = if has_read_database {
+            "host.sqlite has no complete copy either, so only devices can supply them."
+        } else {
+            "They may be in host.sqlite: repeat this command with `--from`."
+        };
+        print_line(format!(
+            "Warning: the bucket lacks {} that versions name. {remedy}",
+            plural(found.missing_files, "file")
+        ))?;
+    }
+    if !has_read_database {
+        print_line(
+            "host.sqlite was not read. A bucket that the reference host got later than its first \
+             start also lacks subscriptions and counted payments: see docs/operations/migration.md.",
+        )?;
+    }
+    print_line(
+        "Keep the reference host's data until you have started the host, and have run \
+         `holdfast verify` and, if it takes cards, `holdfast admin reconcile`.",
+    )
 }
 
 fn print_migration(found: &MigrationReport, config: &Config) -> Result<()> {

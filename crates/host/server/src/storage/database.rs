@@ -93,6 +93,14 @@ impl Database {
         })
     }
 
+    /// Opens the SQLite database of a running host. Unlike [`Database::open_unlocked`], each read
+    /// sees that host's latest commit. Every write fails.
+    pub async fn observe_sqlite(config: &Config) -> Result<Database, DatabaseError> {
+        let store = SqliteReader::observe(&config.data).await;
+        let store = store.map_err(|source| folder_error(config, source))?;
+        Ok(Database::from_store(Arc::new(store), None, true))
+    }
+
     /// Records every operation in `metrics`.
     pub(crate) fn with_metrics(self, metrics: &StoreMetrics) -> Database {
         let store = self.store.with_middleware(Arc::new(metrics.clone()));

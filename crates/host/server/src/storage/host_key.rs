@@ -64,6 +64,27 @@ pub enum HostKeyError {
         /// The key file.
         path: PathBuf,
     },
+    /// The folder of the host that is being taken over lacks its key.
+    #[error(
+        "{} does not exist: copy the old host's whole data folder, because devices would treat a \
+         new key as a different host", path.display()
+    )]
+    MissingOldKey {
+        /// The old host's key file.
+        path: PathBuf,
+    },
+    /// This installation already has another key than the host that it should take over.
+    #[error(
+        "this installation already has another host key ({}) than {}: migrate into a new data \
+         folder and database, as described in docs/operations/migration.md",
+        path.display(), adopted.display()
+    )]
+    Conflict {
+        /// The old host's key file.
+        adopted: PathBuf,
+        /// The key file.
+        path: PathBuf,
+    },
     /// Other users could read or replace the key.
     #[error(
         "the host key file {} has mode {mode:04o}, which gives other users access: run `chmod 600` on \
@@ -136,6 +157,32 @@ pub fn open(path: &Path, existing: &ExistingData) -> Result<Option<SigningKey>, 
         None => {
             check_writable(path.parent().unwrap_or(path))?;
             Ok(None)
+        }
+    }
+}
+
+/// Copies the key file `source` to `path`, unless that is the same key. Replaces no key.
+pub(crate) fn adopt(
+    source: &Path,
+    path: &Path,
+    existing: &ExistingData,
+) -> Result<(), HostKeyError> {
+    let conflict = || HostKeyError::Conflict {
+        adopted: source.to_owned(),
+        path: path.to_owned(),
+    };
+    let seed = read(source)?.ok_or_else(|| HostKeyError::MissingOldKey {
+        path: source.to_owned(),
+    })?;
+    check_did(source, &derive::identity_key(&seed), existing).map_err(|_| conflict())?;
+
+    match read(path)? {
+        Some(own) if own == seed => Ok(()),
+        Some(_) => Err(conflict()),
+        None => {
+            write(path, &seed)?;
+            hide_file_from_git(path);
+            Ok(())
         }
     }
 }

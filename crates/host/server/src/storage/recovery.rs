@@ -1,9 +1,11 @@
 //! Runs a [`Restore`] on the database, bucket and host key that the settings name.
 
+use std::path::Path;
+
 use anyhow::{Result, bail};
 use backup::{
-    HostBucket, LedgerScope, RehearsalReport, Restore, RestoreProgress, RestoreStatus,
-    RestoreSummary,
+    HostBucket, LedgerScope, ReferenceDatabase, RehearsalReport, Restore, RestoreProgress,
+    RestoreStatus, RestoreSummary,
 };
 use futures::future::BoxFuture;
 use minca_hosting::policy::Policy;
@@ -11,29 +13,34 @@ use store::{Holder, Shard};
 
 use super::bucket::{CommandBucket, open_bucket};
 use super::database::Database;
-use super::host_key::{HostKeyError, read_bucket_secret, read_did};
+use super::host_key::{self, HostKeyError, read_bucket_secret, read_did};
 use super::leases::{acquire_lease, ensure_no_workers};
 use super::ownership::{self, OpenMode, Ownership};
 use crate::config::Config;
 use crate::random::random;
+
+/// The name of the key file in a reference host's data folder.
+const REFERENCE_KEY_FILE: &str = "host-key";
 
 /// All steps of `holdfast restore`. See [`Restore::merge`] for `all`.
 ///
 /// # Errors
 /// Workers are running, or the database, bucket or host key cannot be used.
 pub fn restore(config: &Config, all: bool) -> BoxFuture<'_, Result<RestoreSummary>> {
-    restore_with_progress(config, all, RestoreProgress::default())
+    restore_with_progress(config, all, None, RestoreProgress::default())
 }
 
-/// Like [`restore`], and keeps `progress` current.
-pub fn restore_with_progress(
-    config: &Config,
+/// Like [`restore`], and keeps `progress` current. First imports the key and the database of the
+/// reference host whose data folder is `reference`, if given.
+pub fn restore_with_progress<'a>(
+    config: &'a Config,
     all: bool,
+    reference: Option<&'a Path>,
     progress: RestoreProgress,
-) -> BoxFuture<'_, Result<RestoreSummary>> {
+) -> BoxFuture<'a, Result<RestoreSummary>> {
     Box::pin(async move {
         let database = Database::open(config).await?;
-        let restored = restore_into(config, &database, all, progress).await;
+        let restored = restore_into(config, &database, all, reference, progress).await;
         database.close().await;
         restored
     })
@@ -43,15 +50,25 @@ async fn restore_into(
     config: &Config,
     database: &Database,
     all: bool,
+    reference: Option<&Path>,
     progress: RestoreProgress,
 ) -> Result<RestoreSummary> {
     ensure_no_workers(database).await?;
     let bucket = open_bucket(config).await?.for_bulk_jobs();
-    if bucket.is_empty().await? {
-        bail!("the bucket is empty, so there is nothing to restore; check the bucket settings");
-    }
+    let reference = match reference {
+        Some(folder) => Some(open_reference(config, database, &bucket, folder).await?),
+        None if bucket.is_empty().await? => {
+            bail!("the bucket is empty, so there is nothing to restore; check the bucket settings");
+        }
+        None => None,
+    };
     ownership::open(config, database, &bucket, OpenMode::Restore).await?;
     let restore = prepare(config, database, &bucket, LedgerScope::All, progress)?;
+    let copy = match &reference {
+        Some(reference) => Some(restore.copy(reference).await?),
+        None => None,
+    };
+
     let migration = restore.migrate().await?;
     let restored = match &migration {
         Some(found) if !found.unreadable.is_empty() => RestoreSummary::default(),
@@ -59,14 +76,35 @@ async fn restore_into(
             Some(restored) => restored,
             None => {
                 let first = acquire_lease(config, database, Shard(0)).await?;
-                restore.merge(first, all).await?
+                // Only the restore of a space finds the files that the copy has added.
+                restore.merge(first, all || copy.is_some()).await?
             }
         },
     };
     Ok(RestoreSummary {
         migration,
+        copy,
         ..restored
     })
+}
+
+/// Opens the database in a reference host's data `folder`, and installs that host's key.
+async fn open_reference(
+    config: &Config,
+    database: &Database,
+    bucket: &HostBucket,
+    folder: &Path,
+) -> Result<ReferenceDatabase> {
+    let reference = ReferenceDatabase::open(folder).await?;
+    let key_file = config.host_key_file();
+    if config.is_stateless() {
+        // A key installed here would be lost with the container.
+        read_did(&key_file)?;
+    }
+    let found = Ownership::read(Some(database), Some(bucket)).await?;
+    let old_key = folder.join(REFERENCE_KEY_FILE);
+    host_key::adopt(&old_key, &key_file, &found.existing_data())?;
+    Ok(reference)
 }
 
 /// `holdfast restore --dry-run`: reads the bucket with the host key, and opens no database.

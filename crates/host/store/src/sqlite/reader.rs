@@ -54,6 +54,28 @@ impl SqliteReader {
     /// # Errors
     /// [`OpenError::Folder`] if there is no database; [`OpenError::Store`].
     pub async fn open(folder: &Path) -> Result<SqliteReader, OpenError> {
+        let snapshot =
+            SqlitePoolOptions::new()
+                .max_connections(1)
+                .after_connect(|connection, _| {
+                    Box::pin(
+                        async move { sqlx::query("BEGIN").execute(connection).await.map(drop) },
+                    )
+                });
+        SqliteReader::connect(folder, snapshot).await
+    }
+
+    /// Opens the database in `folder` as a store on which every write fails, and every read sees the
+    /// latest commit. It may stay open for long.
+    ///
+    /// # Errors
+    /// Like [`SqliteReader::open`].
+    pub async fn observe(folder: &Path) -> Result<Store, OpenError> {
+        let reader = SqliteReader::connect(folder, SqlitePoolOptions::new()).await?;
+        Ok(reader.into_store())
+    }
+
+    async fn connect(folder: &Path, pool: SqlitePoolOptions) -> Result<SqliteReader, OpenError> {
         let file = folder.join(DATABASE_FILE);
         match file.try_exists() {
             Ok(true) => {}
@@ -69,14 +91,10 @@ impl SqliteReader {
             .busy_timeout(BUSY_TIMEOUT)
             .row_buffer_size(ROWS_READ_AHEAD)
             .pragma("query_only", "1");
-        let pool = SqlitePoolOptions::new()
-            .max_connections(1)
+        let pool = pool
             .idle_timeout(None)
             .max_lifetime(None)
             .test_before_acquire(false)
-            .after_connect(|connection, _| {
-                Box::pin(async move { sqlx::query("BEGIN").execute(connection).await.map(drop) })
-            })
             .connect_with(options)
             .await
             .map_err(store_error)?;

@@ -41,7 +41,7 @@ fn in_grace() -> Value {
 #[test]
 fn a_balance_is_rounded_up_and_not_charged_for_the_downtime() {
     let fund = json!({
-        "balance": 5_999_999.25, "at": SETTLED_AT, "bytes": 2e9, "last": 10 * DOLLAR,
+        "balance": 5_999_999.25, "at": SETTLED_AT, "bytes": 2e9, "most": 10 * DOLLAR,
         "spent": {}, "unknown": [1],
     });
     let balance = import(&fund, None);
@@ -49,6 +49,14 @@ fn a_balance_is_rounded_up_and_not_charged_for_the_downtime() {
     assert_eq!(balance.paid_until(NOW), NOW + 3 * DAY);
     assert_eq!(balance.lapses_at(), NOW + 8 * DAY);
     assert!(parse(&fund).unwrap().determines_paid_until());
+}
+
+#[test]
+fn a_revived_fund_may_owe_only_what_its_revival_left() {
+    let fund = json!({
+        "balance": DOLLAR, "at": SETTLED_AT, "most": 10 * DOLLAR, "revived": 2 * DOLLAR,
+    });
+    assert_eq!(import(&fund, None).lapses_at(), NOW + 3 * DAY);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{FUND_KEY, HOST_KEY, OFFER_KEY, OPENED_KEY};
 use crate::providers::payments::{
-    PaymentPurpose, RenewalChange, Transfer, WebhookError, payment_key,
+    PaymentPurpose, PaymentTime, RenewalChange, Transfer, WebhookError, payment_key,
 };
 
 /// The largest charge that Stripe accepts.
@@ -196,7 +196,21 @@ pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, Web
         renewal: None,
         debit: None,
         purpose,
+        paid: Some(payment_time(object)),
     }))
+}
+
+/// An invoice says when it was paid. A session only says when it was opened.
+fn payment_time(object: &Value) -> PaymentTime {
+    let created = object["created"].as_u64().unwrap_or(0);
+    let paid_at = object["status_transitions"]["paid_at"].as_u64();
+    match (paid_at, object["payment_intent"].as_str()) {
+        (None, Some(intent)) => PaymentTime::Checkout {
+            opened_at: created,
+            payment: intent.to_owned(),
+        },
+        _ => PaymentTime::At(paid_at.unwrap_or(created)),
+    }
 }
 
 /// Describes the unsettled single payment `session`, whose `state` is noticed at `now`. Returns

@@ -22,8 +22,8 @@ use reqwest::{RequestBuilder, StatusCode};
 use serde_json::Value;
 
 use super::payments::{
-    Checkout, CheckoutOutcome, LedgerIndex, PaymentProvider, ProviderError, Records, RenewalChange,
-    TaxSetup, Transfer, Webhook, WebhookError,
+    Checkout, CheckoutOutcome, LedgerIndex, PaymentProvider, PaymentTime, ProviderError, Records,
+    RenewalChange, TaxSetup, Transfer, Webhook, WebhookError,
 };
 use events::{Change, Reversal};
 
@@ -346,7 +346,15 @@ impl PaymentProvider for Stripe {
             Some(Change::Reversal(reversal)) => {
                 return self.read_reversal(&reversal, object, host).await;
             }
-            Some(Change::Payment) => return self.read_payment(object, host).await,
+            Some(Change::Payment) => {
+                // The event is created when the money arrives. Nothing else dates a bank debit.
+                let arrival = event["created"].as_u64().map(PaymentTime::At);
+                let payment = self.read_payment(object, host).await?;
+                return Ok(payment.map(|payment| Transfer {
+                    paid: arrival.or(payment.paid),
+                    ..payment
+                }));
+            }
             Some(Change::Renewal) => self.read_renewal(object, host).await?,
             Some(Change::Debit(state)) => {
                 let debit = events::debit(object, state, host, webhook.now)?;
@@ -356,6 +364,7 @@ impl PaymentProvider for Stripe {
                     renewal: None,
                     debit: Some((state, debit)),
                     purpose: None,
+                    paid: None,
                 }));
             }
         };
@@ -366,6 +375,7 @@ impl PaymentProvider for Stripe {
             renewal: Some(change),
             debit: None,
             purpose: None,
+            paid: None,
         }))
     }
 
@@ -398,6 +408,11 @@ impl PaymentProvider for Stripe {
         }
         let payment = events::payment(&self.find_payment(id).await?, host);
         Ok(payment.ok().flatten().map(|payment| payment.subscription))
+    }
+
+    async fn charged_at(&self, payment: &str) -> Result<Option<u64>, ProviderError> {
+        let query = [("payment_intent", payment), ("limit", "1")];
+        Ok(self.first("charges", &query).await?["created"].as_u64())
     }
 
     async fn renewals(

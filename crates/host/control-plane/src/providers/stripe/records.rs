@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::events::{self, Reversal};
 use super::{Stripe, unexpected_response};
 use crate::providers::payments::{
-    LedgerIndex, ProviderError, Records, RenewalChange, Transfer, WebhookError,
+    CHECKOUT_SECONDS, LedgerIndex, ProviderError, Records, RenewalChange, Transfer, WebhookError,
 };
 
 /// The most objects that Stripe returns in one page of a list.
@@ -30,9 +30,6 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How many seconds further back disputes are listed than payments. Stripe lists a dispute by the
 /// time at which it was opened, and it can be decided months later.
 const DISPUTE_LOOK_BACK_SECONDS: u64 = 275 * 24 * 60 * 60;
-
-/// How long an open checkout page counts as an attempt to pay. Stripe expires the page after a day.
-const CHECKOUT_SECONDS: u64 = 24 * 60 * 60;
 
 /// The paths of the Stripe API's list endpoints that the host reads.
 pub(super) const LISTS: [&str; 6] = [

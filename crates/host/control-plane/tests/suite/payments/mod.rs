@@ -2,6 +2,7 @@
 
 mod backup;
 mod checkout;
+mod imported;
 mod model;
 mod schedules;
 mod standby;

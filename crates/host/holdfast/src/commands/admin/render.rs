@@ -321,6 +321,19 @@ impl Render for ReconcileReport {
                 "\nHas a monthly payment that this Stripe account lacks: {id}"
             );
         }
+        if !self.uncertain_payments.is_empty() {
+            out.push_str(
+                "\nThe reference host may have counted these payments, so they were not credited. \
+                 Run a payment's command only if that host missed it:",
+            );
+        }
+        for each in &self.uncertain_payments {
+            let _ = write!(
+                out,
+                "\n{}: holdfast admin credit {} {} --key {}",
+                each.payment, each.subscription, each.amount, each.credit_key
+            );
+        }
         out
     }
 }

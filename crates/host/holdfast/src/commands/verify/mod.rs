@@ -108,17 +108,10 @@ async fn compare(
         Database::open(config).await
     };
     let database = match opened {
-        Err(
-            error @ DatabaseError::Folder {
-                source: store::OpenError::InUse,
-                ..
-            },
-        ) => {
-            return Err(error).context(
-                "stop the host first: verifying SQLite needs exclusive access to the data \
-                     folder. `holdfast verify --repair` works while the host runs",
-            );
-        }
+        Err(DatabaseError::Folder {
+            source: store::OpenError::InUse,
+            ..
+        }) if !args.repair => Database::observe_sqlite(config).await?,
         opened => opened?,
     };
 
@@ -234,7 +227,10 @@ impl<'a> Verifier<'a> {
     /// Reports the contents of a reference host's bucket. Only `holdfast restore` imports them.
     async fn report_migration(mut self) -> Result<Report> {
         let secret = records::checked_secret(self.config, self.database).await?;
-        let found = Migration::read(&self.bucket, &secret).await?.report();
+        let mut migration = Migration::read(&self.bucket, &secret).await?;
+        migration.count_missing_files(&self.bucket).await?;
+        let found = migration.report();
+        self.report.missing_files = found.missing_files;
         self.report.needs_migration = true;
         self.report.unknown_spaces = found.spaces;
         self.report.records.not_imported = found.funds + found.spent_payments;

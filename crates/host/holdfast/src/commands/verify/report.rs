@@ -32,6 +32,9 @@ pub struct Report {
     pub file_bytes: u64,
     /// Files in the bucket that no version names. They are harmless.
     pub orphaned_files: u64,
+    /// Files that a version names and the host has never stored. They are no difference, because a
+    /// device may not have uploaded them yet.
+    pub missing_files: u64,
     /// Spaces that were skipped because they still need a restore.
     pub pending_restores: u64,
     /// Spaces that the bucket lists as hosted but the database lacks.
@@ -198,6 +201,14 @@ impl Report {
             }
         )?;
 
+        if self.missing_files > 0 {
+            writeln!(
+                text,
+                "The host lacks {} that versions name. A device may not have uploaded them yet. After \
+                 a migration, keep the old host's data and see docs/operations/migration.md.",
+                plural(self.missing_files, "file")
+            )?;
+        }
         if self.needs_migration {
             writeln!(
                 text,

@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::io::Write;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -16,7 +17,7 @@ use store::{ConcurrencyLimit, Store};
 use terminal::progress;
 use units::plural;
 
-use super::{PROGRESS_INTERVAL, Report};
+use super::{PAGE_SIZE, PROGRESS_INTERVAL, Report};
 
 /// A small space spends most of its time waiting for the bucket.
 const CONCURRENT_SPACES: usize = 16;
@@ -108,13 +109,43 @@ impl<'a> SpaceVerifier<'a> {
             // A missing or unreadable version could reference any file.
             slice.orphaned_files.retain(|_| findings.is_empty());
             next = slice.next;
+            let missing_files = if next.is_none() && !slice.is_restore_pending {
+                self.count_missing_files(space).await?
+            } else {
+                0
+            };
 
             let mut progress = self.progress.borrow_mut();
+            progress.report.missing_files += missing_files;
             progress.report.add_slice(&slice);
             progress.report.spaces += u64::from(next.is_none());
             progress.print();
         }
         Ok(Some(findings))
+    }
+
+    /// Counts the files that the space's versions name, and that the host has never stored. A
+    /// version names its files outside its body, so this includes those of encrypted records.
+    async fn count_missing_files(&self, space: &ContentId) -> Result<u64> {
+        let store = &self.store;
+        let mut count = 0;
+        let mut after = None;
+        loop {
+            let mut page = store
+                .files_to_fetch(space, after.as_ref(), PAGE_SIZE)
+                .await?;
+            for pending in &page.files {
+                // A lost file is reported as a difference. A stored one is pending too if some
+                // version names it with a wrong size.
+                let id = pending.file_ref.id;
+                let kept = store.kept_files(space, Bound::Included(id), 1).await?;
+                count += u64::from(kept.iter().all(|kept| kept.file.file_ref.id != id));
+            }
+            after = page.files.pop();
+            if after.is_none() {
+                return Ok(count);
+            }
+        }
     }
 
     /// Whether a running worker has yet to write or remove the space's document.

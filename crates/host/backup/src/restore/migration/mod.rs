@@ -4,11 +4,17 @@
 //! Everything is read before anything is written, and every write can be repeated. A marker exists
 //! while the conversion is incomplete. Segments, files, and the reference host's records of
 //! balances and credited payments stay in place.
+//!
+//! The reference host's bucket is optional, and one that was added late is incomplete. `database`
+//! reads that host's own database, and `copy` completes the bucket from it before the conversion.
+
+mod copy;
+mod database;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, future, stream};
 use minca_hosting::attach::open_carry;
 use minca_hosting::billing::{Entry, Money};
 use minca_hosting::carry_space::{CarryEntry, CarrySpaceReader};
@@ -26,8 +32,18 @@ use crate::host_bucket::{HostBucket, ReadOutcome};
 use crate::keys::{self, WriterId};
 use crate::metadata::SpaceMetadata;
 use crate::records::{Backup, escape, parse_document_id, random};
-use crate::segments::parse_segment;
+use crate::segments::{SegmentBudget, parse_segment};
 use crate::strays::is_left_by_system;
+
+pub use copy::CopyReport;
+pub(super) use copy::DatabaseCopy;
+pub use database::{ReferenceDatabase, ReferenceError};
+
+/// The marker's content while the bucket has only a part of the reference host's database.
+const COPYING: &str = r#"{"copying":true}"#;
+
+/// The marker's content while the bucket is ready for the conversion, or partly converted.
+const CONVERTING: &str = "{}";
 
 /// The size limit in bytes of an object that records a balance or a credited payment. Larger
 /// objects are not read.
@@ -58,9 +74,12 @@ pub struct Migration {
     subscriptions: BTreeMap<SubscriptionId, Subscription>,
     /// The store writers of every space that has segments or files.
     writers: BTreeMap<ContentId, BTreeSet<WriterId>>,
+    /// The spaces that a subscription or a pass names.
+    named: BTreeSet<ContentId>,
     /// The constitutions of the spaces in `writers` that a subscription or a pass names.
     spaces: BTreeMap<ContentId, Constitution>,
     detached_subscriptions: u64,
+    missing_files: u64,
     unreadable: Vec<String>,
 }
 
@@ -74,6 +93,8 @@ pub struct MigrationReport {
     /// Subscriptions whose carry invite or pass is invalid. The conversion removes that invite or
     /// pass.
     pub detached_subscriptions: u64,
+    /// The files that versions name and the bucket lacks. See [`Migration::count_missing_files`].
+    pub missing_files: u64,
     /// The number of subscription balances in the bucket.
     pub funds: u64,
     /// The sum of all subscription balances. An overdraft counts as negative.
@@ -102,6 +123,15 @@ impl HostBucket {
         // Holdfast wrote, the second check finds Holdfast's objects, and the bucket is not mistaken
         // for one that needs conversion.
         Ok(self.has_reference_data().await? && !self.has_own_data().await?)
+    }
+
+    /// Whether a copy of the reference host's database into this bucket was interrupted.
+    pub(super) async fn has_partial_copy(&self) -> Result<bool, BucketError> {
+        let marker = self.objects().get(keys::MIGRATION, MAX_DOCUMENT_BYTES);
+        match marker.await {
+            Err(BucketError::NotFound) => Ok(false),
+            marker => Ok(marker?.is_none_or(|marker| marker != CONVERTING)),
+        }
     }
 
     /// Returns the names of the objects below `folder`, except for junk files that the operating
@@ -205,8 +235,10 @@ impl Migration {
             billing: ReferenceBilling::read(bucket).await?,
             subscriptions: BTreeMap::new(),
             writers: BTreeMap::new(),
+            named: BTreeSet::new(),
             spaces: BTreeMap::new(),
             detached_subscriptions: 0,
+            missing_files: 0,
             unreadable: Vec::new(),
         };
 
@@ -285,9 +317,23 @@ impl Migration {
     }
 
     fn add_space(&mut self, space: &Constitution) {
+        self.named.insert(space.id());
         if self.writers.contains_key(&space.id()) {
             self.spaces.insert(space.id(), space.clone());
         }
+    }
+
+    /// Reads the segments of all spaces, to count the files that the bucket lacks.
+    pub async fn count_missing_files(&mut self, bucket: &HostBucket) -> Result<(), BucketError> {
+        let budget = &SegmentBudget::for_reads();
+        let spaces: Vec<ContentId> = self.writers.keys().copied().collect();
+        let rehearse = |space| async move { bucket.rehearse_space(&space, budget).await };
+        let rehearsals = stream::iter(spaces).map(rehearse);
+        self.missing_files = rehearsals
+            .buffer_unordered(CONCURRENT_REQUESTS)
+            .try_fold(0, |sum, found| future::ok(sum + found.absent_files))
+            .await?;
+        Ok(())
     }
 
     /// Summarizes the data that was read for the conversion.
@@ -302,6 +348,7 @@ impl Migration {
             spaces: self.spaces.len() as u64,
             unnamed_spaces: (self.writers.len() - self.spaces.len()) as u64,
             detached_subscriptions: self.detached_subscriptions,
+            missing_files: self.missing_files,
             funds: funds.len() as u64,
             total_balance: funds.fold(Money::ZERO, |sum, fund| sum + fund.amount()),
             spent_payments: self.billing.payments.len() as u64,
@@ -344,7 +391,7 @@ impl Migration {
             }
         }
 
-        bucket.put(keys::MIGRATION, "{}").await?;
+        bucket.put(keys::MIGRATION, CONVERTING).await?;
         // Mark the store writers of the reference implementation as this host's own, so that their
         // objects can be adopted, compacted and deleted.
         for_each(self.writers, |(space, writers)| async move {

@@ -1,0 +1,217 @@
+//! Reads `host.sqlite`, the reference host's database, without changing any file.
+//!
+//! The database is a set of named stores. Each has `entries`, which map a key to bytes, and
+//! `versions`. The store `spaces/<id>` has a space's versions, and the chunks of its files as
+//! entries.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
+use minca_record::content_id::ContentId;
+use minca_record::files::{CHUNK_SIZE, ChunkList, FileId};
+use rustix::process::{Flock, FlockType, fcntl_getlk};
+use sqlx::SqlitePool;
+use sqlx::sqlite::{SqliteConnectOptions, SqliteLockingMode, SqlitePoolOptions};
+
+const DATABASE_FILE: &str = "host.sqlite";
+
+/// Rows per query.
+const PAGE_SIZE: i64 = 256;
+
+/// SQLite's error code for a file that is not a database.
+const NOT_A_DATABASE: &str = "26";
+
+const TABLES: &str = "SELECT count(*) FROM sqlite_schema
+    WHERE type = 'table' AND name IN ('stores', 'entries', 'versions')";
+
+/// A page of the entries of the store `$1`, whose keys are after `$2` and match the pattern `$3`.
+const ENTRIES: &str = "SELECT key, value FROM entries
+    WHERE store = (SELECT id FROM stores WHERE path = $1) AND key > $2 AND key < $5 AND key GLOB $3
+    ORDER BY key LIMIT $4";
+
+const ENTRY: &str = "SELECT value FROM entries
+    WHERE store = (SELECT id FROM stores WHERE path = $1) AND key = $2";
+
+/// A space's versions in the order of their arrival, so that few wait for a later one. Only the row
+/// ids are sorted. SQLite would drop the subquery's order if it had no limit.
+const VERSIONS: &str = "SELECT v.body FROM (
+        SELECT rowid AS number FROM versions WHERE store = (SELECT id FROM stores WHERE path = $1)
+        ORDER BY rowid LIMIT -1
+    ) AS ordered CROSS JOIN versions v ON v.rowid = ordered.number";
+
+const SPACE_COUNT: &str = "SELECT count(*) FROM stores s
+    WHERE path GLOB 'spaces/*' AND EXISTS (SELECT 1 FROM versions WHERE store = s.id)";
+
+/// Why the reference host's database cannot be imported.
+#[derive(Debug, thiserror::Error)]
+pub enum ReferenceError {
+    /// The file cannot be opened.
+    #[error("cannot open host.sqlite or its write-ahead log in the reference host's folder: {0}")]
+    Io(#[from] io::Error),
+    /// Another process has the database open.
+    #[error("host.sqlite is in use: stop the reference host")]
+    InUse,
+    /// The file is no SQLite database.
+    #[error("host.sqlite is not a SQLite database")]
+    NotADatabase,
+    /// The database is another program's, or its content is in a log that was left behind.
+    #[error(
+        "host.sqlite has no subscription or balance of a reference host: copy that host's whole data \
+         folder, including host.sqlite-wal"
+    )]
+    NoHostData,
+    /// SQLite's own check has failed.
+    #[error("host.sqlite is damaged ({0}): copy the whole folder again, with its host stopped")]
+    Damaged(String),
+    /// The entry with this key is invalid. The key identifies a tenant.
+    #[error("host.sqlite has an invalid entry: repair or delete the row {0:?} of `entries`")]
+    InvalidEntry(String),
+    /// The bucket has a later balance, which the import would undo.
+    #[error(
+        "host.sqlite is older than the bucket: copy the folder again, including host.sqlite-wal, or \
+         import only the bucket"
+    )]
+    Outdated,
+}
+
+impl From<sqlx::Error> for ReferenceError {
+    fn from(error: sqlx::Error) -> ReferenceError {
+        let code = error.as_database_error().and_then(|error| error.code());
+        match code.as_deref() {
+            Some(NOT_A_DATABASE) => ReferenceError::NotADatabase,
+            _ => ReferenceError::Damaged(error.to_string()),
+        }
+    }
+}
+
+type Result<T> = std::result::Result<T, ReferenceError>;
+
+/// The database of a stopped reference host.
+#[derive(Debug)]
+pub struct ReferenceDatabase {
+    /// One connection, which a stream of versions occupies until it ends.
+    pool: SqlitePool,
+}
+
+impl ReferenceDatabase {
+    /// Opens the database in the reference host's data `folder`, and checks all its pages.
+    pub async fn open(folder: &Path) -> Result<ReferenceDatabase> {
+        let path = folder.join(DATABASE_FILE);
+        // Each connection to a database with a write-ahead log holds a shared lock on it.
+        let lock = fcntl_getlk(File::open(&path)?, &Flock::from(FlockType::WriteLock));
+        if lock.is_ok_and(|lock| lock.is_some()) {
+            return Err(ReferenceError::InUse);
+        }
+
+        let has_log = match File::open(folder.join(format!("{DATABASE_FILE}-wal"))) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+            log => log?.metadata()?.len() > 0,
+        };
+        // An exclusive connection without locks indexes the log in memory, so it needs no writable
+        // folder. An immutable one ignores the log, and so creates none.
+        let options = SqliteConnectOptions::new()
+            .filename(path)
+            .read_only(true)
+            .vfs("unix-none")
+            .locking_mode(SqliteLockingMode::Exclusive)
+            .immutable(!has_log)
+            .row_buffer_size(16);
+        let pool = SqlitePoolOptions::new()
+            .max_connections(1)
+            .connect_with(options)
+            .await?;
+
+        let tables: i64 = sqlx::query_scalar(TABLES).fetch_one(&pool).await?;
+        if tables < 3 {
+            return Err(ReferenceError::NoHostData);
+        }
+        let check = sqlx::query_scalar::<_, String>("PRAGMA quick_check(1)");
+        match check.fetch_one(&pool).await? {
+            verdict if verdict == "ok" => Ok(ReferenceDatabase { pool }),
+            fault => Err(ReferenceError::Damaged(fault.replace('\n', " "))),
+        }
+    }
+
+    /// Returns the entries of `store` whose keys start with `prefix` and end with `suffix`, with the
+    /// part of the key in between.
+    pub(super) fn entries(
+        &self,
+        store: String,
+        prefix: &'static str,
+        suffix: &'static str,
+    ) -> BoxStream<'_, Result<(String, Vec<u8>)>> {
+        let next_page = move |after: String| {
+            let query = sqlx::query_as::<_, (String, Vec<u8>)>(ENTRIES)
+                .bind(store.clone())
+                .bind(after)
+                .bind(format!("{prefix}*{suffix}"))
+                .bind(PAGE_SIZE)
+                .bind(format!("{prefix}{}", char::MAX));
+            async move {
+                let page = query.fetch_all(&self.pool).await?;
+                let last = page.last().map(|(key, _)| key.clone());
+                let named = page.into_iter().filter_map(move |(key, value)| {
+                    let name = key.strip_prefix(prefix)?.strip_suffix(suffix)?;
+                    Some(Ok((name.to_owned(), value)))
+                });
+                Ok::<_, ReferenceError>(last.map(|last| (futures::stream::iter(named), last)))
+            }
+        };
+        let pages = futures::stream::try_unfold(prefix.to_owned(), next_page);
+        pages.try_flatten().boxed()
+    }
+
+    /// Returns the number of spaces that have a version.
+    pub(super) async fn count_spaces(&self) -> Result<u64> {
+        let query = sqlx::query_scalar(SPACE_COUNT);
+        Ok(query.fetch_one(&self.pool).await?)
+    }
+
+    /// Returns the JSON of each version of `space`.
+    pub(super) fn versions(&self, space: &ContentId) -> BoxStream<'_, Result<Vec<u8>>> {
+        let query = sqlx::query_scalar(VERSIONS).bind(store_of(space));
+        query.fetch(&self.pool).err_into().boxed()
+    }
+
+    /// Returns the id and the unchecked chunk list of each file of `space`.
+    pub(super) fn files(&self, space: &ContentId) -> BoxStream<'_, Result<(FileId, Vec<u8>)>> {
+        let lists = self.entries(store_of(space), "f/", "/list");
+        let parse = |(name, list): (String, Vec<u8>)| {
+            std::future::ready(Ok(FileId::parse(&name).map(|file| (file, list))))
+        };
+        lists.try_filter_map(parse).boxed()
+    }
+
+    /// Checks the chunk list of a file. The database has no sizes, so that takes the last chunk.
+    /// Returns `None` if the list is wrong, or if that chunk is missing.
+    pub(super) async fn chunk_list(
+        &self,
+        space: &ContentId,
+        file: &FileId,
+        digests: &[u8],
+    ) -> Result<Option<ChunkList>> {
+        let last = (digests.len() / size_of::<FileId>()).saturating_sub(1) as u64;
+        let size = last * CHUNK_SIZE + self.chunk(space, file, last).await?.len() as u64;
+        Ok(ChunkList::parse(file, size, digests).ok())
+    }
+
+    /// Returns a chunk of a file, or no bytes if the reference host has not received it.
+    pub(super) async fn chunk(
+        &self,
+        space: &ContentId,
+        file: &FileId,
+        index: u64,
+    ) -> Result<Vec<u8>> {
+        let query = sqlx::query_scalar(ENTRY)
+            .bind(store_of(space))
+            .bind(format!("f/{file}/{index}"));
+        Ok(query.fetch_optional(&self.pool).await?.unwrap_or_default())
+    }
+}
+
+fn store_of(space: &ContentId) -> String {
+    format!("spaces/{space}")
+}
