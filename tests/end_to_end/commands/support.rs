@@ -8,9 +8,8 @@ use minca_client::advanced::replica::Replica;
 use minca_record::content_id::ContentId;
 use serde_json::Value;
 use server::storage::recovery;
-use sqlx::sqlite::SqliteConnectOptions;
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Row};
 use tempfile::TempDir;
+use testkit::sqlite::Database;
 use testkit::{eventually, eventually_eq};
 
 use crate::support::{
@@ -127,21 +126,22 @@ impl Fixture {
                 .iter()
                 .any(|needle| bytes.windows(needle.len()).any(|part| part == needle))
         };
-        let options =
-            SqliteConnectOptions::new().filename(self.kit.config().data.join("holdfast.sqlite"));
-        let mut database = options.connect().await.unwrap();
+        let database = Database::open(&self.kit.config().data);
         let mut found = Vec::new();
-        let tables = sqlx::query_scalar("SELECT name FROM sqlite_schema WHERE type = 'table'");
-        let tables: Vec<String> = tables.fetch_all(&mut database).await.unwrap();
-        for table in tables {
-            let rows = sqlx::query(AssertSqlSafe(format!("SELECT * FROM {table}")));
-            let rows = rows.fetch_all(&mut database).await.unwrap();
-            let mut values = rows.iter().flat_map(|row| {
-                (0..row.len()).flat_map(|at| row.try_get_unchecked::<&[u8], _>(at))
-            });
-            found.extend(values.any(matches).then_some(table));
+        let tables = "SELECT name FROM sqlite_schema WHERE type = 'table'";
+        for table in database.column::<String>(tables).await {
+            let mut is_found = false;
+            for column in database
+                .column::<String>(format!("SELECT name FROM pragma_table_info('{table}')"))
+                .await
+            {
+                let values = format!(r#"SELECT CAST("{column}" AS BLOB) FROM {table}"#);
+                let values = database.column::<Option<Vec<u8>>>(values).await;
+                is_found |= values.iter().flatten().any(|value| matches(value));
+            }
+            found.extend(is_found.then_some(table));
         }
-        database.close().await.unwrap();
+        drop(database);
         for file in files_below(&self.kit.bucket()) {
             let name = file.display().to_string();
             let is_match =

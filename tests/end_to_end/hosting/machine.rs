@@ -8,10 +8,9 @@ use std::time::UNIX_EPOCH;
 use holdfast::admin_client::AdminClient;
 use hyper::Method;
 use serde_json::{Value, json};
-use sqlx::sqlite::SqliteConnectOptions;
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection};
 use testkit::eventually_eq;
 use testkit::port::{ReservedPort, reserve_port};
+use testkit::sqlite::Database;
 
 use crate::support::{
     BINARY, LOG, Process, RunningHost, folder_flags, holdfast, member, output_text, scrape_metrics,
@@ -135,13 +134,7 @@ impl Machine {
     }
 
     pub(super) async fn query(&self, statement: &str) -> i64 {
-        let options = SqliteConnectOptions::new().filename(self.path("data/holdfast.sqlite"));
-        let mut database = options.connect().await.unwrap();
-        let value = sqlx::query_scalar(AssertSqlSafe(statement))
-            .fetch_one(&mut database)
-            .await;
-        database.close().await.unwrap();
-        value.unwrap()
+        Database::open(self.path("data")).value(statement).await
     }
 
     /// Ends the current retention period, as a week of running would.

@@ -9,8 +9,7 @@ use tracing_subscriber::EnvFilter;
 /// Captures the host's logs at every level. Excludes the client's WebSocket library and the test S3
 /// server, which log payloads but are not part of a host. `h2` logs many lines per frame of the
 /// link, which slows file transfers, and SQLite logs every statement at the trace level.
-pub const LOG_FILTER: &str =
-    "trace,h2=info,sqlx::query=debug,tungstenite=off,tokio_tungstenite=off,s3s=off,s3s_fs=off";
+pub const LOG_FILTER: &str = "trace,h2=info,sqlx::query=debug,store::sqlite=debug,tungstenite=off,tokio_tungstenite=off,s3s=off,s3s_fs=off";
 
 static CAPTURED: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 

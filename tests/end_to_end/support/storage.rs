@@ -3,11 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use sqlx::sqlite::SqliteConnectOptions;
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection as _};
 use store::postgres::{PostgresOptions, migrate};
 pub use testkit::files_below;
 use testkit::postgres_server::Server;
+use testkit::sqlite::Database;
 
 use super::kit::Kit;
 
@@ -34,25 +33,14 @@ pub fn delete_database(kit: &Kit) {
 
 /// Runs SQL directly on the SQLite file, with foreign keys disabled.
 pub async fn tamper(folder: &Path, sql: &str) {
-    let options = SqliteConnectOptions::new()
-        .filename(folder.join("holdfast.sqlite"))
-        .foreign_keys(false);
-    let mut connection = options.connect().await.unwrap();
-    let result = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
-    let result = result.execute(&mut connection).await.unwrap();
-    assert!(result.rows_affected() > 0, "nothing was changed by {sql}");
-    connection.close().await.unwrap();
+    let changed = Database::open_unchecked(folder).execute(sql).await;
+    assert!(changed > 0, "nothing was changed by {sql}");
 }
 
 /// Stops the host, runs a statement on its database, and restarts it.
 pub async fn restart_after_sql(kit: &mut Kit, statement: &'static str) {
     kit.stop().await;
-    let file = kit.config().data.join("holdfast.sqlite");
-    let options = SqliteConnectOptions::new().filename(file);
-    let mut database = options.connect().await.unwrap();
-    let changed = sqlx::query(statement).execute(&mut database).await;
-    assert!(changed.unwrap().rows_affected() > 0);
-    database.close().await.unwrap();
+    assert!(Database::open(&kit.config().data).execute(statement).await > 0);
     kit.restart().await;
 }
 
@@ -73,15 +61,7 @@ pub fn segment_files(folder: &Path) -> Vec<PathBuf> {
 
 /// Runs a statement on the database of a host that may be running.
 pub async fn execute(kit: &Kit, statement: String) {
-    let file = kit.config().data.join("holdfast.sqlite");
-    let mut connection = SqliteConnectOptions::new()
-        .filename(file)
-        .connect()
-        .await
-        .unwrap();
-    let query = sqlx::raw_sql(sqlx::AssertSqlSafe(statement));
-    query.execute(&mut connection).await.unwrap();
-    connection.close().await.unwrap();
+    Database::open(&kit.config().data).execute(statement).await;
 }
 
 /// Takes a hot backup.

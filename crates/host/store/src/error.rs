@@ -72,6 +72,10 @@ pub(crate) fn unavailable(cause: &str) -> StoreError {
     StoreError::Unavailable(cause.to_owned())
 }
 
+pub(crate) fn bad_column() -> StoreError {
+    corrupt("a column is missing or has an unexpected type")
+}
+
 /// Translates an error that comes from the driver rather than the database.
 pub(crate) fn driver_error(error: &sqlx::Error) -> StoreError {
     match error {
@@ -82,18 +86,13 @@ pub(crate) fn driver_error(error: &sqlx::Error) -> StoreError {
         sqlx::Error::Io(error) => unavailable(&format!(
             "I/O failed: {error}; check the disk and this process's limits"
         )),
-        sqlx::Error::WorkerCrashed => {
-            unavailable("a connection's thread crashed; restart the host if this persists")
-        }
         sqlx::Error::Configuration(error) => {
             unavailable(&format!("a connection could not be set up: {error}"))
         }
         sqlx::Error::RowNotFound => corrupt("a required row is missing"),
         sqlx::Error::ColumnDecode { .. }
         | sqlx::Error::Decode(_)
-        | sqlx::Error::ColumnNotFound(_) => {
-            corrupt("a column is missing or has an unexpected type")
-        }
+        | sqlx::Error::ColumnNotFound(_) => bad_column(),
         sqlx::Error::Encode(_) => corrupt("a value cannot be encoded for its column"),
         _ => unavailable(
             "the database driver failed unexpectedly; restart the host and report this as a bug",

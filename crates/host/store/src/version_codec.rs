@@ -264,31 +264,31 @@ pub(crate) struct VersionColumns<'a> {
 
 /// Unpacks the versions of one read. It encodes the space's id once, and unpacks a note once for
 /// all consecutive versions that share it.
-pub(crate) struct VersionDecoder<'a> {
+pub(crate) struct VersionDecoder {
     space: String,
     /// The latest note, packed and unpacked.
-    note: Option<(&'a [u8], Vec<u8>)>,
+    note: Option<(Vec<u8>, Vec<u8>)>,
 }
 
-impl<'a> VersionDecoder<'a> {
-    pub(crate) fn new(space: &ContentId) -> VersionDecoder<'a> {
+impl VersionDecoder {
+    pub(crate) fn new(space: &ContentId) -> VersionDecoder {
         VersionDecoder {
             space: space.to_string(),
             note: None,
         }
     }
 
-    fn decode_note(&mut self, column: &'a [u8]) -> Vec<u8> {
+    fn decode_note(&mut self, column: &[u8]) -> Vec<u8> {
         self.note.take_if(|(packed, _)| *packed != column);
         let (_, note) = self
             .note
-            .get_or_insert_with(|| (column, decode_note(column)));
+            .get_or_insert_with(|| (column.to_vec(), decode_note(column)));
         note.clone()
     }
 
     /// Unpacks a version. Returns `None` if a checksum does not match, or if the body is missing
     /// although `body_bytes` says that the version has one.
-    pub(crate) fn decode(&mut self, columns: VersionColumns<'a>) -> Option<StoredVersion> {
+    pub(crate) fn decode(&mut self, columns: VersionColumns<'_>) -> Option<StoredVersion> {
         let VersionColumns {
             id,
             collection,

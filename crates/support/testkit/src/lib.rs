@@ -46,6 +46,7 @@ pub mod signal;
 pub mod signer;
 pub mod small_disk;
 pub mod smtp_server;
+pub mod sqlite;
 pub mod stored_formats;
 pub mod strace;
 pub mod stripe_server;

@@ -16,9 +16,8 @@ use minca_record::content_id::ContentId;
 use minca_record::files::{CHUNK_SIZE, ChunkList};
 use object_store::memory::InMemory;
 use object_store::{ObjectStore, ObjectStoreExt};
+use rusqlite::Connection;
 use serde_json::{Value, json};
-use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
-use sqlx::{ConnectOptions, Connection, SqliteConnection};
 use store::Store;
 use tempfile::TempDir;
 use testkit::accounts::{DAY, NOW, Record, carry_invite, did, dummy_id, key, space};
@@ -26,14 +25,15 @@ use testkit::flaky_bucket::FlakyBucket;
 
 use crate::migration::{PREFIX, account, assert_converted, open, passes, reference_bucket, secret};
 
-const SCHEMA: &str = "PRAGMA wal_autocheckpoint = 0;
+const SCHEMA: &str =
+    "PRAGMA journal_mode = WAL; PRAGMA synchronous = OFF; PRAGMA wal_autocheckpoint = 0;
     CREATE TABLE stores (id INTEGER PRIMARY KEY, path TEXT UNIQUE);
     CREATE TABLE entries (store INTEGER, key TEXT, value BLOB, PRIMARY KEY (store, key));
     CREATE TABLE versions (store INTEGER, id TEXT, body BLOB, PRIMARY KEY (store, id))";
 
 /// A reference host's database, and the store of the host that takes it over.
 struct Fixture {
-    connection: SqliteConnection,
+    connection: Connection,
     folder: TempDir,
     store: Store,
 }
@@ -42,18 +42,12 @@ impl Fixture {
     /// Has the subscriptions, balances and spaces of `reference_bucket`.
     async fn new() -> Fixture {
         let folder = tempfile::tempdir().unwrap();
-        let options = SqliteConnectOptions::new()
-            .filename(folder.path().join("host.sqlite"))
-            .journal_mode(SqliteJournalMode::Wal)
-            .synchronous(SqliteSynchronous::Off)
-            .create_if_missing(true);
-        let mut fixture = Fixture {
-            connection: options.connect().await.unwrap(),
+        let fixture = Fixture {
+            connection: Connection::open(folder.path().join("host.sqlite")).unwrap(),
             store: Store::open_sqlite(folder.path()).await.unwrap(),
             folder,
         };
-        let created = sqlx::raw_sql(SCHEMA).execute(&mut fixture.connection);
-        created.await.unwrap();
+        fixture.connection.execute_batch(SCHEMA).unwrap();
 
         for (name, invite) in [("subscription", carry_invite()), ("other", "old".into())] {
             let id = account(name).to_string();
@@ -64,66 +58,64 @@ impl Fixture {
                 "carry": { "account": owner, "space": carry, "invite": invite },
             });
             let key = format!("subscription:{id}");
-            fixture.put("host", &key, document.to_string()).await;
+            fixture.put("host", &key, document.to_string());
         }
         let payer = account("subscription");
-        fixture.put_fund(payer, 700, NOW - DAY).await;
+        fixture.put_fund(payer, 700, NOW - DAY);
         let debtor = SubscriptionId::Space(dummy_id(1));
-        fixture.put_fund(debtor, -200, NOW - DAY).await;
+        fixture.put_fund(debtor, -200, NOW - DAY);
         let spent = payer.to_string();
-        fixture.put("host-wallet", "spent:card:cs_A1", spent).await;
-        fixture.put("host-wallet", "scanned", "17").await;
+        fixture.put("host-wallet", "spent:card:cs_A1", spent);
+        fixture.put("host-wallet", "scanned", "17");
 
         for pass in parse_segment(&passes()).unwrap() {
             let carry = space("carry").id();
-            fixture.put_version(carry, &pass.canonical()).await;
+            fixture.put_version(carry, &pass.canonical());
         }
-        fixture.put_version(public(), &note("first", 0, None)).await;
-        fixture.put_version(dummy_id(2), b"{}").await;
+        fixture.put_version(public(), &note("first", 0, None));
+        fixture.put_version(dummy_id(2), b"{}");
         fixture
     }
 
-    async fn insert(&mut self, sql: &'static str, store: &str, key: &str, value: &[u8]) {
-        let add_store = sqlx::query("INSERT OR IGNORE INTO stores (path) VALUES ($1)").bind(store);
-        add_store.execute(&mut self.connection).await.unwrap();
-        let insert = sqlx::query(sql).bind(store).bind(key).bind(value);
-        insert.execute(&mut self.connection).await.unwrap();
+    fn insert(&self, sql: &'static str, store: &str, key: &str, value: &[u8]) {
+        let add_store = "INSERT OR IGNORE INTO stores (path) VALUES (?1)";
+        self.connection.execute(add_store, [store]).unwrap();
+        self.connection.execute(sql, (store, key, value)).unwrap();
     }
 
-    async fn put(&mut self, store: &str, key: &str, value: impl AsRef<[u8]>) {
-        let sql = "REPLACE INTO entries SELECT id, $2, $3 FROM stores WHERE path = $1";
-        self.insert(sql, store, key, value.as_ref()).await;
+    fn put(&self, store: &str, key: &str, value: impl AsRef<[u8]>) {
+        let sql = "REPLACE INTO entries SELECT id, ?2, ?3 FROM stores WHERE path = ?1";
+        self.insert(sql, store, key, value.as_ref());
     }
 
-    async fn put_fund(&mut self, id: SubscriptionId, balance: i64, at: u64) {
+    fn put_fund(&self, id: SubscriptionId, balance: i64, at: u64) {
         let fund = json!({ "balance": balance, "at": at }).to_string();
-        self.put("host-funds", &format!("fund:{id}"), fund).await;
+        self.put("host-funds", &format!("fund:{id}"), fund);
     }
 
-    async fn put_version(&mut self, space: ContentId, body: &[u8]) {
-        let sql = "REPLACE INTO versions SELECT id, $2, $3 FROM stores WHERE path = $1";
+    fn put_version(&self, space: ContentId, body: &[u8]) {
+        let sql = "REPLACE INTO versions SELECT id, ?2, ?3 FROM stores WHERE path = ?1";
         let id = ContentId::of(body).to_string();
-        self.insert(sql, &format!("spaces/{space}"), &id, body)
-            .await;
+        self.insert(sql, &format!("spaces/{space}"), &id, body);
     }
 
     /// Adds a file of `size` bytes to the public space, and a version that names it.
-    async fn put_file(&mut self, size: u64) -> (ChunkList, Vec<u8>) {
+    fn put_file(&self, size: u64) -> (ChunkList, Vec<u8>) {
         let content: Vec<u8> = (0..size).map(|index| (index % 251) as u8).collect();
         let list = ChunkList::from_file(&content).unwrap();
         for (index, chunk) in content.chunks(CHUNK_SIZE as usize).enumerate() {
-            self.put_part(&list, &index.to_string(), chunk).await;
+            self.put_part(&list, &index.to_string(), chunk);
         }
-        self.put_part(&list, "list", list.as_bytes()).await;
-        self.put_part(&list, "used", b"1 1").await;
+        self.put_part(&list, "list", list.as_bytes());
+        self.put_part(&list, "used", b"1 1");
         let version = note(&format!("file-{size}"), 0, Some(&list));
-        self.put_version(public(), &version).await;
+        self.put_version(public(), &version);
         (list, content)
     }
 
-    async fn put_part(&mut self, list: &ChunkList, part: &str, bytes: &[u8]) {
+    fn put_part(&self, list: &ChunkList, part: &str, bytes: &[u8]) {
         let key = format!("f/{}/{part}", list.id());
-        self.put(&format!("spaces/{}", public()), &key, bytes).await;
+        self.put(&format!("spaces/{}", public()), &key, bytes);
     }
 
     /// Copies the database as a killed host leaves it, with all its content in the log.
@@ -207,27 +199,27 @@ async fn assert_has_file(objects: &Arc<InMemory>, list: &ChunkList, content: &[u
 
 #[tokio::test]
 async fn a_database_alone_is_imported_with_its_log_and_stays_unchanged() {
-    let mut fixture = Fixture::new().await;
+    let fixture = Fixture::new().await;
     let mut files = Vec::new();
     for size in [1, CHUNK_SIZE, FILE_PART_BYTES + 1] {
-        files.push(fixture.put_file(size).await);
+        files.push(fixture.put_file(size));
     }
-    let (damaged, _) = fixture.put_file(CHUNK_SIZE + 1).await;
-    fixture.put_part(&damaged, "0", b"damaged").await;
+    let (damaged, _) = fixture.put_file(CHUNK_SIZE + 1);
+    fixture.put_part(&damaged, "0", b"damaged");
     // The file of a superseded version is gone, and is not missed.
     let replaced = ChunkList::from_file(b"replaced");
     for version in [
         note("edited", 0, replaced.as_ref()),
         note("edited", 1, None),
     ] {
-        fixture.put_version(public(), &version).await;
+        fixture.put_version(public(), &version);
     }
-    fixture.put_version(public(), b"{").await;
+    fixture.put_version(public(), b"{");
     // More than a page.
     for number in 0..300 {
         let key = format!("spent:0x{number}");
         let payer = account("subscription").to_string();
-        fixture.put("host-wallet", &key, payer).await;
+        fixture.put("host-wallet", &key, payer);
     }
 
     let folder = fixture.copy_folder();
@@ -267,8 +259,8 @@ async fn a_database_alone_is_imported_with_its_log_and_stays_unchanged() {
 
 #[tokio::test]
 async fn a_late_bucket_is_completed_before_or_after_its_conversion() {
-    let mut fixture = Fixture::new().await;
-    let (list, content) = fixture.put_file(10).await;
+    let fixture = Fixture::new().await;
+    let (list, content) = fixture.put_file(10);
     let folder = fixture.copy_folder();
 
     for was_converted in [false, true] {
@@ -289,7 +281,7 @@ async fn a_late_bucket_is_completed_before_or_after_its_conversion() {
 
 #[tokio::test]
 async fn a_wrong_file_is_refused_with_the_cause_and_nothing_is_written() {
-    let mut fixture = Fixture::new().await;
+    let fixture = Fixture::new().await;
     let objects = reference_bucket().await;
     let list = async || objects.list(None).try_collect::<Vec<_>>().await.unwrap();
     let before = list().await;
@@ -314,16 +306,16 @@ async fn a_wrong_file_is_refused_with_the_cause_and_nothing_is_written() {
     assert!(matches!(error, ReferenceError::Io(_)), "{error}");
 
     let payer = account("subscription");
-    fixture.put_fund(payer, 1, NOW - DAY - 1).await;
+    fixture.put_fund(payer, 1, NOW - DAY - 1);
     let error = refusal(&fixture, fixture.copy_folder().path()).await;
     assert!(matches!(error, ReferenceError::Outdated), "{error}");
     let key = format!("fund:{payer}");
-    fixture.put("host-funds", &key, "{").await;
+    fixture.put("host-funds", &key, "{");
     let error = refusal(&fixture, fixture.copy_folder().path()).await;
     assert!(error.to_string().contains(&key), "{error}");
 
     // Closing moves the log's content into the file.
-    fixture.connection.close().await.unwrap();
+    fixture.connection.close().unwrap();
     let whole = std::fs::read(fixture.folder.path().join("host.sqlite")).unwrap();
     std::fs::write(&file, &whole).unwrap();
     ReferenceDatabase::open(folder.path()).await.unwrap();
@@ -338,8 +330,8 @@ async fn a_wrong_file_is_refused_with_the_cause_and_nothing_is_written() {
 #[tokio::test]
 #[ignore = "slow: ./test core"]
 async fn an_import_that_is_killed_at_any_request_is_never_served_and_can_be_repeated() {
-    let mut fixture = Fixture::new().await;
-    let (list, content) = fixture.put_file(10).await;
+    let fixture = Fixture::new().await;
+    let (list, content) = fixture.put_file(10);
     let folder = fixture.copy_folder();
     let mut partial_copies = 0;
     for requests in 0.. {

@@ -58,7 +58,11 @@ impl Handler {
             let expected_revision = current.as_ref().map(|current| current.revision);
             let old_space = current.as_ref().and_then(Subscription::referrer_id);
             let mut current = match current {
-                None => self.with_remaining_balance(id, now).await?,
+                None => {
+                    // A deleted subscription's remaining balance still pays.
+                    let former = self.service.ledgers().with_ledger(id, None, now).await?;
+                    (former.ledger.balance().depleted_at() > now).then_some(former)
+                }
                 current => current,
             };
 

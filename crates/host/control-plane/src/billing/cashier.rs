@@ -508,9 +508,7 @@ impl Cashier {
 
             let mut is_new = transfer.postings.is_empty();
             if !postings.is_empty() {
-                let entries = ledgers
-                    .post(id, postings, transfer.purpose)
-                    .await?;
+                let entries = ledgers.post(id, postings, transfer.purpose).await?;
                 is_new = entries
                     .iter()
                     .any(|entry| !matches!(entry.event, Event::Usage(_)));

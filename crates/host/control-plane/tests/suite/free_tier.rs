@@ -10,10 +10,8 @@ use minca_hosting::policy::{FreeTier, Policy, Pricing};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use serde_json::{Value, json};
-use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
-use store::{
-    ChangedPass, DATABASE_FILE, Holder, NewSpace, PassTarget, Shard, SpaceReferences, Store,
-};
+use store::{ChangedPass, Holder, NewSpace, PassTarget, Shard, SpaceReferences, Store};
+use testkit::sqlite::Database;
 
 use super::attach::{DAY, SignedCall, attach_body, secret, status};
 use super::{Host, key, settings, space, text, vectors};
@@ -66,7 +64,7 @@ fn real_time() -> u64 {
 /// A host without a leader or worker, whose tasks the test performs.
 struct Fixture {
     host: Host,
-    sql: SqliteConnection,
+    sql: Database,
     clock: (&'static AtomicU64, fn() -> u64),
 }
 
@@ -78,12 +76,11 @@ impl Fixture {
         let folder = Arc::new(tempfile::tempdir().unwrap());
         let data = folder.path().join("data");
         let store = Arc::new(Store::open_sqlite(&data).await.unwrap());
-        let url = format!("sqlite://{}", data.join(DATABASE_FILE).display());
         let host = Host::start_follower(store, folder, &settings(), policy, clock).await;
         assert!(host.service.billing_round().await.unwrap());
         Fixture {
             host,
-            sql: SqliteConnection::connect(&url).await.unwrap(),
+            sql: Database::open(data),
             clock: (&CLOCKS[CLOCK], clock),
         }
     }
@@ -100,10 +97,7 @@ impl Fixture {
     }
 
     async fn execute(&mut self, sql: String) {
-        let done = sqlx::raw_sql(AssertSqlSafe(sql))
-            .execute(&mut self.sql)
-            .await;
-        assert!(done.unwrap().rows_affected() > 0);
+        assert!(self.sql.execute(sql).await > 0);
     }
 
     async fn round(&self) {

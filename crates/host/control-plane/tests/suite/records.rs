@@ -17,8 +17,6 @@ use minca_record::content_id::ContentId;
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
-use sqlx::sqlite::SqliteConnectOptions;
-use sqlx::{AssertSqlSafe, ConnectOptions};
 use store::{
     DeletionPermit, Milestone, RecipientLimits, RecipientRow, RecordKey, Store, SubscriptionChange,
     WriteOutcome,
@@ -26,6 +24,7 @@ use store::{
 use tempfile::TempDir;
 use testkit::eventually;
 use testkit::flaky_bucket::{FlakyBucket, PutFault};
+use testkit::sqlite::Database;
 use tokio::sync::watch;
 
 use super::NOW;
@@ -224,11 +223,7 @@ impl Fixture {
     }
 
     async fn tamper(&self, sql: &str) {
-        let options =
-            SqliteConnectOptions::new().filename(self.folder.path().join("holdfast.sqlite"));
-        let mut connection = options.connect().await.unwrap();
-        let result = sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).execute(&mut connection);
-        assert!(result.await.unwrap().rows_affected() > 0, "{sql}");
+        assert!(Database::open(&self.folder).execute(sql).await > 0, "{sql}");
     }
 
     /// Asserts that only tombstones and ledger entries remain.

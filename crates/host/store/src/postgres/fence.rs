@@ -39,7 +39,7 @@ pub(super) async fn begin<'a>(
         ));
     }
     setup.extend(match kind {
-        TransactionKind::Plain | TransactionKind::Commit | TransactionKind::DeleteVersions => None,
+        TransactionKind::Plain | TransactionKind::DeleteVersions => None,
         TransactionKind::ChangeReferences => Some(format!(
             "SELECT pg_advisory_xact_lock_shared({REFERENCE_LOCK}, 0)"
         )),

@@ -1,6 +1,10 @@
 //! Runs each `ListStatement` on Postgres. Such a statement applies to a whole list of rows in one
 //! call.
 
+use std::sync::{Arc, LazyLock};
+
+use limits::Cache;
+use parking_lot::Mutex;
 use sqlx::{AssertSqlSafe, PgConnection};
 
 use super::copy;
@@ -21,12 +25,18 @@ const MIN_COPY_ROWS: usize = 100;
 /// in memory.
 const MIN_COPY_BYTES: usize = 1 << 20;
 
+/// A composed text's binding, and the address of each of its statements' shapes.
+type TextKey = (Binding, Vec<usize>);
+
+/// The composed texts. Commits need few of the possible combinations of their statements.
+static TEXTS: LazyLock<Mutex<Cache<TextKey, Arc<str>>>> =
+    LazyLock::new(|| Mutex::new(Cache::new(2 << 20)));
+
 pub(super) async fn fetch(
     connection: &mut PgConnection,
     statement: &ListStatement<'_>,
 ) -> StoreResult<Vec<Row>> {
-    let binding = Binding::of([statement]);
-    let query = bind(text(statement, binding, &mut 0), binding, &[statement]);
+    let query = build(&[statement], |mut texts| texts.remove(0));
     let rows = query.fetch_all(connection).await.map_err(store_error)?;
     Ok(rows.into_iter().map(Row::Postgres).collect())
 }
@@ -39,7 +49,7 @@ pub(super) async fn write(
 ) -> Result<(), WriteError> {
     let mut combined = Vec::new();
     for statement in statements.iter().filter(|statement| statement.len > 0) {
-        if let Some(table) = statement.inserts_into
+        if let Some(table) = statement.inserts_into()
             && (statement.len >= MIN_COPY_ROWS || blob_bytes(statement) >= MIN_COPY_BYTES)
         {
             let copied = copy::insert(connection, table, statement).await;
@@ -49,14 +59,13 @@ pub(super) async fn write(
         combined.push(statement);
     }
     if !combined.is_empty() {
-        let binding = Binding::of(combined.iter().copied());
-        let mut parameters = 0;
-        let texts = combined.iter().enumerate().map(|(index, statement)| {
-            let text = text(statement, binding, &mut parameters);
-            format!("write_{index} AS ({text})")
+        let query = build(&combined, |texts| {
+            let texts = texts.iter().enumerate();
+            let texts: Vec<_> = texts
+                .map(|(index, text)| format!("write_{index} AS ({text})"))
+                .collect();
+            format!("WITH {} SELECT", texts.join(", "))
         });
-        let text = format!("WITH {} SELECT", texts.collect::<Vec<_>>().join(", "));
-        let query = bind(text, binding, &combined);
         query.execute(connection).await.map_err(write_error)?;
     }
     Ok(())
@@ -95,12 +104,28 @@ fn text(statement: &ListStatement<'_>, binding: Binding, parameters: &mut usize)
         Binding::Scalars => format!("(SELECT {columns}) AS requested ({names})"),
         Binding::Arrays => format!("unnest({columns}) AS requested ({names})"),
     };
-    let sql = statement.sql.clone().for_postgres();
+    let sql = statement.shape().sql.clone().for_postgres();
     sql.as_str().replace(ROWS, &rows)
 }
 
-fn bind(text: String, binding: Binding, statements: &[&ListStatement<'_>]) -> PgQuery {
-    let mut query = sqlx::query(AssertSqlSafe(text));
+/// `combine` makes one text of the statements' texts. A statement is either always read or always
+/// written, so the cache need not tell the two apart.
+fn build(statements: &[&ListStatement<'_>], combine: fn(Vec<String>) -> String) -> PgQuery {
+    let binding = Binding::of(statements.iter().copied());
+    let address = |statement: &&ListStatement<'_>| std::ptr::from_ref(statement.shape()).addr();
+    let key = (binding, statements.iter().map(address).collect());
+    let cached = TEXTS.lock().get(&key);
+    let sql = cached.unwrap_or_else(|| {
+        let mut parameters = 0;
+        let texts = statements
+            .iter()
+            .map(|statement| text(statement, binding, &mut parameters));
+        let sql: Arc<str> = combine(texts.collect()).into();
+        TEXTS.lock().insert(key, Arc::clone(&sql), sql.len());
+        sql
+    });
+
+    let mut query = sqlx::query(AssertSqlSafe(sql));
     for statement in statements {
         for column in &statement.columns {
             let values: Vec<_> = (0..statement.len).map(|row| column.value(row)).collect();

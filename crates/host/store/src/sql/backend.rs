@@ -15,7 +15,7 @@ use super::dialect::Sql;
 use super::list::ListStatement;
 use super::param::Params;
 use super::row::{FromRow, Row};
-use crate::error::{StoreError, StoreResult};
+use crate::error::{BatchError, StoreError, StoreFuture, StoreResult};
 use crate::middleware::{Next, Operation};
 use crate::model::{
     Holder, IntegrityCheck, Lease, Listener, RollbackDetector, Shard, Topic, WorkerInfo, WorkerLoad,
@@ -45,9 +45,6 @@ pub(crate) enum Access {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TransactionKind {
     Plain,
-    /// A group commit, which writes the spaces' batches of versions. The transaction ends with
-    /// [`BackendTransaction::commit_counted`].
-    Commit,
     /// Changes some references to spaces. On Postgres, the transaction takes the host-wide advisory
     /// lock on references in shared mode.
     ChangeReferences,
@@ -137,6 +134,9 @@ impl From<StoreError> for WriteError {
     }
 }
 
+/// A group commit in progress, with the result of each batch.
+pub(crate) type Commit<'a> = StoreFuture<'a, Vec<Result<(), BatchError>>>;
+
 /// The connections, transactions and bulk reads of one database, SQLite or Postgres.
 #[async_trait]
 pub(crate) trait Backend: Coordinator + Send + Sync {
@@ -163,6 +163,12 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
         kind: TransactionKind,
         fence: Option<Fence<'_>>,
     ) -> StoreResult<Box<dyn BackendTransaction + 'a>>;
+
+    /// Drives a group commit to its end. SQLite does that on the writing connection's thread, where
+    /// the commit may finish although its caller has stopped waiting.
+    fn drive(&self, commit: Commit<'static>) -> Commit<'_> {
+        commit
+    }
 
     /// Whether the database's disk has room for `bytes` of new data without using the space that is
     /// kept in reserve. Only a local disk can be measured, so the default implementation returns
@@ -272,14 +278,6 @@ pub(crate) trait BackendTransaction: Send {
     /// Runs the statements whose lists are not empty. SQLite runs them in order, but Postgres runs
     /// them all at once, so no statement may read or change a row that another statement writes.
     async fn write_lists(&mut self, statements: &[ListStatement<'_>]) -> Result<(), WriteError>;
-    /// Like `write_lists`, if nothing but [`BackendTransaction::commit_counted`] follows a success.
-    /// SQLite then commits in the same call.
-    async fn write_last_lists(
-        &mut self,
-        statements: &[ListStatement<'_>],
-    ) -> Result<(), WriteError> {
-        self.write_lists(statements).await
-    }
 
     /// Returns the rows of the spaces that the transaction's [`Fence`] names. Call this method
     /// before changing those rows, because Postgres returns them as they were when the transaction

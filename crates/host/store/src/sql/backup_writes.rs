@@ -160,14 +160,10 @@ const DEQUEUE: Sql = Sql::PerDatabase {
         )
         UPDATE flush_queue q SET is_requeued = false FROM flushed
         WHERE q.space = flushed.space AND q.version = flushed.version AND q.is_requeued",
-    sqlite: "DELETE FROM flush_queue WHERE NOT is_requeued AND (space, version) IN (
-            SELECT v.space, v.no FROM $rows
-            CROSS JOIN versions v ON v.space = requested.space AND v.id = requested.id
-        );
-        UPDATE flush_queue SET is_requeued = false WHERE is_requeued AND (space, version) IN (
-            SELECT v.space, v.no FROM $rows
-            CROSS JOIN versions v ON v.space = requested.space AND v.id = requested.id
-        )",
+    sqlite: "DELETE FROM flush_queue WHERE NOT is_requeued AND space = requested.space
+            AND version = (SELECT no FROM versions WHERE space = requested.space AND id = requested.id);
+        UPDATE flush_queue SET is_requeued = false WHERE is_requeued AND space = requested.space
+            AND version = (SELECT no FROM versions WHERE space = requested.space AND id = requested.id)",
 };
 
 /// Deletes the `dropped_bodies` rows of the listed versions, once compaction has removed their
@@ -179,10 +175,8 @@ const CLEAR_DROPPED: Sql = Sql::PerDatabase {
         )
         DELETE FROM dropped_bodies d USING compacted
         WHERE d.space = compacted.space AND d.version = compacted.no",
-    sqlite: "DELETE FROM dropped_bodies WHERE (space, version) IN (
-            SELECT v.space, v.no FROM $rows
-            CROSS JOIN versions v ON v.space = requested.space AND v.id = requested.id
-        )",
+    sqlite: "DELETE FROM dropped_bodies WHERE space = requested.space
+            AND version = (SELECT no FROM versions WHERE space = requested.space AND id = requested.id)",
 };
 
 /// Updates the times since which each space has needed a flush and a compaction. After a

@@ -98,8 +98,6 @@ pub(crate) use postgres_span_items;
 pub(crate) enum Sql {
     /// Postgres syntax that [`SQLITE_REWRITES`] can translate.
     Portable(Cow<'static, str>),
-    /// Text that both databases understand as it is.
-    Standard(String),
     /// A separate text for each database. Both texts receive the same parameters and return the
     /// same columns. The SQLite text may have several statements, in place of a Postgres `WITH`
     /// that writes to several tables.
@@ -118,7 +116,6 @@ impl Sql {
     pub(crate) fn for_postgres(self) -> SqlStr {
         match self {
             Sql::Portable(text) => to_sql_str(text),
-            Sql::Standard(text) => to_sql_str(text.into()),
             Sql::PerDatabase { postgres, .. } => postgres.into_sql_str(),
         }
     }
@@ -127,8 +124,7 @@ impl Sql {
         match self {
             Sql::Portable(Cow::Borrowed(text)) => translate_once(text, rewrite),
             Sql::Portable(text) => to_sql_str(rewrite(&text).into()),
-            Sql::Standard(text) => to_sql_str(text.into()),
-            Sql::PerDatabase { sqlite, .. } => translate_once(sqlite, hide_parameters),
+            Sql::PerDatabase { sqlite, .. } => translate_once(sqlite, adapt_parameters),
         }
     }
 }
@@ -145,18 +141,27 @@ fn translate_once(text: &'static str, translate: fn(&str) -> String) -> SqlStr {
     cached.unwrap_or_else(insert).into_sql_str()
 }
 
+/// Writes `$1` as `?1`. SQLite would take `$1` for a name, and number it by its first use.
+fn adapt_parameters(text: &str) -> String {
+    let mut pieces = text.split('$');
+    let mut adapted = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let is_numbered = piece.starts_with(|first: char| first.is_ascii_digit());
+        adapted.extend([if is_numbered { "?" } else { "$" }, piece]);
+    }
+    hide_parameters(&adapted)
+}
+
 /// Hides the parameters of limits and comparisons from SQLite's planner. The planner reads a bare
 /// parameter, and then plans the statement again on each execution.
-fn hide_parameters(text: &str) -> String {
-    text.replace("LIMIT $", "LIMIT +$")
-        .replace("= $", "= +$")
-        .replace("= ?", "= +?")
+pub(crate) fn hide_parameters(text: &str) -> String {
+    text.replace("LIMIT ?", "LIMIT +?").replace("= ?", "= +?")
 }
 
 fn rewrite(text: &str) -> String {
     let replace = |text: String, (postgres, sqlite): &(&str, &str)| text.replace(postgres, sqlite);
     let text = expand_same_id(&remove_postgres_sections(text));
-    hide_parameters(&SQLITE_REWRITES.iter().fold(text, replace))
+    adapt_parameters(&SQLITE_REWRITES.iter().fold(text, replace))
 }
 
 /// Removes each `/*postgres*/` and the text that follows it, up to the next SQL comment.
@@ -205,7 +210,7 @@ mod tests {
         assert_eq!(Sql::from(text).for_postgres().as_str(), text);
         assert_eq!(
             Sql::from(text).for_sqlite().as_str(),
-            "SELECT 1 FROM a CROSS JOIN b INDEXED BY c WHERE id IN (SELECT unhex(value) FROM json_each($1))"
+            "SELECT 1 FROM a CROSS JOIN b INDEXED BY c WHERE id IN (SELECT unhex(value) FROM json_each(?1))"
         );
     }
 
@@ -224,7 +229,7 @@ mod tests {
         let text = "SELECT a, b FROM c WHERE same_id(a, b) OR same_id(c.d, $1) ORDER BY a, b";
         assert_eq!(
             Sql::from(text).for_sqlite().as_str(),
-            "SELECT a, b FROM c WHERE a = (b) OR c.d = ($1) ORDER BY a, b"
+            "SELECT a, b FROM c WHERE a = (b) OR c.d = (?1) ORDER BY a, b"
         );
     }
 }

@@ -1,10 +1,15 @@
 //! Statements that apply to a list of rows, with one call to the database for any number of them.
 //!
 //! In a statement's text, `$rows` stands for the list, as a table named `requested`. Postgres
-//! receives one array per column. SQLite receives two parameters: a JSON array of rows, and a
-//! buffer with all text and byte strings. The JSON refers to each string by its range in the
-//! buffer, so that nothing is escaped or hex-encoded. A list with a single row is bound as
-//! [scalars](Binding::Scalars) instead.
+//! receives one array per column, or [scalars](Binding::Scalars) for a single row. SQLite runs the
+//! statement once for each row, so no statement may combine the rows or order them. Name the list's
+//! columns as `requested.NAME`, or all of them as `*` after `INSERT INTO`.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
+use parking_lot::RwLock;
 
 use super::dialect::Sql;
 use super::param::{Scalar, SqlType, Value};
@@ -13,8 +18,8 @@ use super::param::{Scalar, SqlType, Value};
 /// `requested`.
 pub(crate) const ROWS: &str = "$rows";
 
-/// How the lists of one call are passed to the database.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// How the lists of one call are passed to Postgres.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Binding {
     /// Each column is bound as a single value, which requires a list of one row. Postgres then
     /// opens only the one partition of each table that the row belongs to.
@@ -46,12 +51,79 @@ pub(crate) struct List<'a, R> {
 
 /// An SQL statement, with the list of rows that its `$rows` placeholder stands for.
 pub(crate) struct ListStatement<'a> {
-    pub(crate) sql: Sql,
-    /// The target table, if the statement only inserts the rows unchanged. Postgres can then use
-    /// `COPY`.
-    pub(crate) inserts_into: Option<&'static str>,
+    action: Action,
     pub(crate) len: usize,
     pub(crate) columns: Vec<Column<'a>>,
+}
+
+/// What a statement does with its list.
+enum Action {
+    Insert(&'static str),
+    Delete(&'static str),
+    /// Runs a constant text.
+    Run(Sql),
+}
+
+/// A list statement without its rows. There is one for each place that builds a list, so its texts
+/// are composed only once.
+pub(crate) struct Shape {
+    pub(crate) sql: Sql,
+    pub(crate) columns: Vec<(&'static str, SqlType)>,
+    pub(crate) sqlite: OnceLock<String>,
+}
+
+/// An action's kind, and the address and length of its table's name or text.
+type ShapeKey = (u8, usize, usize);
+
+static SHAPES: RwLock<BTreeMap<ShapeKey, Vec<&Shape>>> = RwLock::new(BTreeMap::new());
+
+impl ListStatement<'_> {
+    /// The target table, if the statement only inserts the rows unchanged. Postgres can then use
+    /// `COPY`.
+    pub(crate) fn inserts_into(&self) -> Option<&'static str> {
+        match self.action {
+            Action::Insert(table) => Some(table),
+            Action::Delete(_) | Action::Run(_) => None,
+        }
+    }
+
+    pub(crate) fn shape(&self) -> &'static Shape {
+        let (kind, text) = match &self.action {
+            Action::Insert(table) => (0, *table),
+            Action::Delete(table) => (1, *table),
+            Action::Run(Sql::Portable(text)) => (2, &**text),
+            Action::Run(Sql::PerDatabase { sqlite, .. }) => (3, *sqlite),
+        };
+        let key = (kind, text.as_ptr().addr(), text.len());
+        let columns = || {
+            self.columns
+                .iter()
+                .map(|column| (column.name, column.sql_type))
+        };
+        let matches = |shape: &&Shape| shape.columns.iter().copied().eq(columns());
+        let find = |shapes: &Vec<&'static Shape>| shapes.iter().copied().find(matches);
+        if let Some(shape) = SHAPES.read().get(&key).and_then(find) {
+            return shape;
+        }
+
+        let names = names(&self.columns);
+        let sql = match &self.action {
+            Action::Insert(table) => Sql::generated(format!(
+                "INSERT INTO {table} ({names}) SELECT * FROM {ROWS}"
+            )),
+            Action::Delete(table) => Sql::generated(format!(
+                "DELETE FROM {table} WHERE ({names}) IN (SELECT * FROM {ROWS})"
+            )),
+            Action::Run(sql) => sql.clone(),
+        };
+        let shape = Box::leak(Box::new(Shape {
+            sql,
+            columns: columns().collect(),
+            sqlite: OnceLock::new(),
+        }));
+        SHAPES.write().entry(key).or_default().push(shape);
+        shape
+    }
 }
 
 /// One column of a list.
@@ -100,40 +172,41 @@ impl<'a, R> List<'a, R> {
     }
 
     fn with_values<T: Scalar + Send + 'a>(mut self, name: &'static str, values: Vec<T>) -> Self {
-        self.columns.push(Column {
-            name,
-            sql_type: T::TYPE,
-            values: Box::new(values),
-        });
+        // An empty list never reaches the database. Only the tests of query plans need its columns.
+        if !values.is_empty() || cfg!(test) {
+            self.columns.push(Column {
+                name,
+                sql_type: T::TYPE,
+                values: Box::new(values),
+            });
+        }
         self
     }
 
-    /// Pairs the list with a statement. The statement must have no parameter other than `$rows`.
+    /// Pairs the list with a constant statement, which has no parameter other than `$rows`.
     pub(crate) fn statement(self, sql: impl Into<Sql>) -> ListStatement<'a> {
-        ListStatement {
-            sql: sql.into(),
-            inserts_into: None,
-            len: self.rows.len(),
-            columns: self.columns,
-        }
+        let sql = sql.into();
+        debug_assert!(!matches!(sql, Sql::Portable(Cow::Owned(_))));
+        self.finish(Action::Run(sql))
     }
 
     /// Returns a statement that inserts the list's rows into `table`. Each column of the list must
     /// have the name and the exact type of a column of `table`.
     pub(crate) fn insert_into(self, table: &'static str) -> ListStatement<'a> {
-        let names = names(&self.columns);
-        let sql = format!("INSERT INTO {table} ({names}) SELECT * FROM {ROWS}");
-        ListStatement {
-            inserts_into: Some(table),
-            ..self.statement(Sql::Standard(sql))
-        }
+        self.finish(Action::Insert(table))
     }
 
     /// Deletes the table's rows that match in all of the list's columns.
     pub(crate) fn delete_from(self, table: &'static str) -> ListStatement<'a> {
-        let names = names(&self.columns);
-        let sql = format!("DELETE FROM {table} WHERE ({names}) IN (SELECT * FROM {ROWS})");
-        self.statement(Sql::Standard(sql))
+        self.finish(Action::Delete(table))
+    }
+
+    fn finish(self, action: Action) -> ListStatement<'a> {
+        ListStatement {
+            action,
+            len: self.rows.len(),
+            columns: self.columns,
+        }
     }
 }
 

@@ -15,7 +15,7 @@ pub(crate) type Params<'a> = &'a [&'a dyn ToParam];
 
 /// A column type that both Postgres and SQLite support. Each parameter states its type, because
 /// Postgres needs a type even for a NULL or an empty array.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SqlType {
     Bool,
     Int32,
@@ -31,7 +31,19 @@ pub(crate) enum Value<'a> {
     Bool(bool),
     Integer(i64),
     Text(Cow<'a, str>),
-    Bytes(&'a [u8]),
+    Bytes(Cow<'a, [u8]>),
+}
+
+impl Value<'_> {
+    pub(crate) fn into_owned(self) -> Value<'static> {
+        match self {
+            Value::Null => Value::Null,
+            Value::Bool(value) => Value::Bool(value),
+            Value::Integer(value) => Value::Integer(value),
+            Value::Text(text) => Value::Text(text.into_owned().into()),
+            Value::Bytes(bytes) => Value::Bytes(bytes.into_owned().into()),
+        }
+    }
 }
 
 /// A parameter, in the form that a backend binds.
@@ -145,14 +157,14 @@ impl_scalar! {
     String => Text, |text| Cow::Borrowed(text);
     Did => Text, |did| did.to_string().into();
     SubscriptionId => Text, |id| id.to_string().into();
-    [u8] => Bytes, |bytes| bytes;
-    Vec<u8> => Bytes, |bytes| bytes;
-    [u8; 16] => Bytes, |bytes| bytes;
-    [u8; 32] => Bytes, |bytes| bytes;
-    [u8; 40] => Bytes, |bytes| bytes;
-    ContentId => Bytes, |id| id.digest();
-    FileId => Bytes, |id| id.as_bytes();
-    Holder => Bytes, |holder| &holder.0;
+    [u8] => Bytes, |bytes| Cow::Borrowed(bytes);
+    Vec<u8> => Bytes, |bytes| Cow::Borrowed(bytes);
+    [u8; 16] => Bytes, |bytes| Cow::Borrowed(bytes);
+    [u8; 32] => Bytes, |bytes| Cow::Borrowed(bytes);
+    [u8; 40] => Bytes, |bytes| Cow::Borrowed(bytes);
+    ContentId => Bytes, |id| Cow::Borrowed(id.digest());
+    FileId => Bytes, |id| Cow::Borrowed(id.as_bytes());
+    Holder => Bytes, |holder| Cow::Borrowed(&holder.0);
 }
 
 /// Projects one column of `rows` into an array parameter.

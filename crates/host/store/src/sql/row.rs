@@ -7,14 +7,15 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::FileId;
 use minca_sync::shallow::Sums;
+use rusqlite::types::ValueRef;
 use sqlx::postgres::{PgRow, Postgres};
-use sqlx::sqlite::{Sqlite, SqliteRow};
-use sqlx::{Column, Decode, Row as _, Type, ValueRef};
+use sqlx::{Column, Decode, Row as _, Type, ValueRef as _};
 
 use super::collection_name::unescape;
 use crate::codec;
-use crate::error::{StoreResult, corrupt, driver_error, unavailable};
+use crate::error::{StoreResult, bad_column, corrupt, driver_error, unavailable};
 use crate::model::{Holder, Shard};
+use crate::sqlite::SqliteRow;
 
 /// A result row. A column is identified by its name, or by its position counted from 0.
 ///
@@ -36,11 +37,12 @@ impl Row {
     /// detected when a version of that collection is read.
     pub(crate) fn collection_name(&self, column: impl ColumnKey) -> StoreResult<String> {
         let index = column.index_in(self)?;
-        let bytes = match self {
-            Row::Postgres(row) => row.try_get_unchecked(index),
-            Row::Sqlite(row) => row.try_get_unchecked(index),
+        let bytes: &[u8] = match self {
+            Row::Postgres(row) => row
+                .try_get_unchecked(index)
+                .map_err(|error| driver_error(&error))?,
+            Row::Sqlite(_) => self.get(index)?,
         };
-        let bytes: &[u8] = bytes.map_err(|error| driver_error(&error))?;
         Ok(unescape(&String::from_utf8_lossy(bytes)))
     }
 
@@ -73,21 +75,28 @@ impl Row {
     pub(crate) fn is_null(&self, column: impl ColumnKey) -> StoreResult<bool> {
         let index = column.index_in(self)?;
         let is_null = match self {
-            Row::Postgres(row) => row.try_get_raw(index).map(|value| value.is_null()),
-            Row::Sqlite(row) => row.try_get_raw(index).map(|value| value.is_null()),
+            Row::Postgres(row) => row.try_get_raw(index).ok().map(|value| value.is_null()),
+            Row::Sqlite(row) => row.value(index).map(|value| value == ValueRef::Null),
         };
-        is_null.map_err(|error| driver_error(&error))
+        is_null.ok_or_else(bad_column)
     }
 
-    fn decode<'r, T>(&'r self, index: usize) -> StoreResult<T>
+    /// `convert` decodes a value of SQLite's. A NULL there decodes as zero or empty.
+    fn decode<'r, T>(
+        &'r self,
+        index: usize,
+        convert: fn(ValueRef<'r>) -> Option<T>,
+    ) -> StoreResult<T>
     where
-        T: Decode<'r, Postgres> + Type<Postgres> + Decode<'r, Sqlite> + Type<Sqlite>,
+        T: Decode<'r, Postgres> + Type<Postgres> + Default,
     {
-        let value = match self {
-            Row::Postgres(row) => row.try_get(index),
-            Row::Sqlite(row) => row.try_get(index),
-        };
-        value.map_err(|error| driver_error(&error))
+        match self {
+            Row::Postgres(row) => row.try_get(index).map_err(|error| driver_error(&error)),
+            Row::Sqlite(row) => match row.value(index) {
+                Some(ValueRef::Null) => Ok(T::default()),
+                value => value.and_then(convert).ok_or_else(bad_column),
+            },
+        }
     }
 
     /// Decodes an integer of any width.
@@ -96,13 +105,13 @@ impl Row {
             && let Ok(value) = row.try_get_raw(index)
         {
             if <i32 as Type<Postgres>>::compatible(&value.type_info()) {
-                return self.decode::<i32>(index).map(i64::from);
+                return self.decode::<i32>(index, |_| None).map(i64::from);
             }
             if <i16 as Type<Postgres>>::compatible(&value.type_info()) {
-                return self.decode::<i16>(index).map(i64::from);
+                return self.decode::<i16>(index, |_| None).map(i64::from);
             }
         }
-        self.decode(index)
+        self.decode(index, |value| value.as_i64().ok())
     }
 }
 
@@ -121,18 +130,18 @@ impl ColumnKey for usize {
 impl ColumnKey for &'static str {
     fn index_in(self, row: &Row) -> StoreResult<usize> {
         match row {
-            Row::Postgres(row) => find_column(row.columns(), self),
-            Row::Sqlite(row) => find_column(row.columns(), self),
+            Row::Postgres(row) => find_column(row.columns().iter().map(Column::name), self),
+            Row::Sqlite(row) => find_column(row.names(), self),
         }
     }
 }
 
 /// Returns the position of the only column called `name`. sqlx's own lookup would silently choose
 /// the last of several such columns, which a join can produce.
-fn find_column(columns: &[impl Column], name: &str) -> StoreResult<usize> {
-    let mut matches = columns.iter().filter(|column| column.name() == name);
+fn find_column<'a>(names: impl Iterator<Item = &'a str>, name: &str) -> StoreResult<usize> {
+    let mut matches = names.enumerate().filter(|(_, column)| *column == name);
     let count = match (matches.next(), matches.next()) {
-        (Some(column), None) => return Ok(column.ordinal()),
+        (Some((index, _)), None) => return Ok(index),
         (Some(_), Some(_)) => "more than one column",
         (None, _) => "no column",
     };
@@ -168,11 +177,11 @@ macro_rules! impl_from_column {
 }
 
 impl_from_column! {
-    bool => |row, index| row.decode(index);
-    &'r str => |row, index| row.decode(index);
-    String => |row, index| row.decode(index);
-    &'r [u8] => |row, index| row.decode(index);
-    Vec<u8> => |row, index| row.decode(index);
+    bool => |row, index| row.decode(index, |value| Some(value.as_i64().ok()? != 0));
+    &'r str => |row, index| row.decode(index, |value| value.as_str().ok());
+    String => |row, index| row.get(index).map(str::to_owned);
+    &'r [u8] => |row, index| row.decode(index, |value| value.as_bytes().ok());
+    Vec<u8> => |row, index| row.decode(index, |value| Some(value.as_bytes().ok()?.to_vec()));
     i64 => |row, index| row.integer(index);
     u64 => |row, index| codec::count(row.get(index)?);
     u32 => |row, index| narrow(row.integer(index)?);
@@ -283,27 +292,20 @@ pub(crate) fn in_request_order<T: Clone>(
 mod tests {
     use std::assert_matches;
 
-    use sqlx::{Connection, SqliteConnection};
-
-    use super::*;
     use crate::error::StoreError;
+    use crate::sqlite::select;
 
-    async fn select(sql: &'static str) -> Row {
-        let mut connection = SqliteConnection::connect("sqlite::memory:").await.unwrap();
-        Row::Sqlite(sqlx::query(sql).fetch_one(&mut connection).await.unwrap())
-    }
-
-    #[tokio::test]
-    async fn a_column_is_found_by_name_or_position() {
-        let row = select("SELECT 7 AS bytes, NULL AS since").await;
+    #[test]
+    fn a_column_is_found_by_name_or_position() {
+        let row = select("SELECT 7 AS bytes, NULL AS since").remove(0);
         assert_eq!(row.get::<u64>("bytes").unwrap(), 7);
         assert_eq!(row.get::<u64>(0).unwrap(), 7);
         assert!(row.is_null("since").unwrap());
     }
 
-    #[tokio::test]
-    async fn a_missing_or_duplicate_name_is_reported_as_a_bug() {
-        let row = select("SELECT 1 AS id, 2 AS id").await;
+    #[test]
+    fn a_missing_or_duplicate_name_is_reported_as_a_bug() {
+        let row = select("SELECT 1 AS id, 2 AS id").remove(0);
         for (name, expected) in [
             ("id", "more than one column named `id`"),
             ("bytes", "no column named `bytes`"),

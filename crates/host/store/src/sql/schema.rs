@@ -47,13 +47,18 @@ pub(crate) fn tolerant(migrator: &Migrator) -> Migrator {
     copy
 }
 
+/// The error for an applied migration whose checksum differs from this program's.
+pub(crate) fn mismatch(version: i64) -> StoreError {
+    corrupt(&format!(
+        "migration {version} was applied by an incompatible build (use that build, or restore into an empty database)"
+    ))
+}
+
 /// Translates a migration error. `failed` translates the database's own errors.
 pub(crate) fn error(error: MigrateError, failed: fn(sqlx::Error) -> StoreError) -> StoreError {
     match error {
         MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => failed(error),
-        MigrateError::VersionMismatch(version) => corrupt(&format!(
-            "migration {version} was applied by an incompatible build (use that build, or restore into an empty database)"
-        )),
+        MigrateError::VersionMismatch(version) => mismatch(version),
         MigrateError::Dirty(version) => {
             corrupt(&format!("migration {version} was only partially applied"))
         }

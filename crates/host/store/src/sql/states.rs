@@ -115,26 +115,26 @@ pub(in crate::sql) use pass_retains_space;
 #[cfg(test)]
 mod tests {
     use rows::IngestMode;
-    use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
 
     use crate::model::DecisionKey;
     use crate::sql::commit::files::Stage;
     use crate::sql::operations::hosting::hosting_state::ingest_policy;
 
     /// Returns the values of `t.column` from 0 to `last` that satisfy `condition`.
-    async fn matching(column: &str, last: i64, condition: &str) -> Vec<i64> {
+    fn matching(column: &str, last: i64, condition: &str) -> Vec<i64> {
         let sql = format!(
             "WITH RECURSIVE t ({column}) AS (
                 SELECT 0 UNION ALL SELECT {column} + 1 FROM t WHERE {column} < {last}
             ) SELECT {column} FROM t WHERE {condition}"
         );
-        let mut connection = SqliteConnection::connect("sqlite::memory:").await.unwrap();
-        let query = sqlx::query_scalar(AssertSqlSafe(sql));
-        query.fetch_all(&mut connection).await.unwrap()
+        crate::sql::row::all(crate::sqlite::select(crate::sql::dialect::Sql::generated(
+            sql,
+        )))
+        .unwrap()
     }
 
-    #[tokio::test]
-    async fn conditions_on_files_select_the_stages_that_they_name() {
+    #[test]
+    fn conditions_on_files_select_the_stages_that_they_name() {
         use Stage::{Deleting, Dropped, Stored, ToFetch, WrongSize};
         let cases: [(&str, &[Stage]); 8] = [
             (file_is!(ToFetch), &[ToFetch]),
@@ -147,14 +147,14 @@ mod tests {
             (file_is!(ToDelete), &[Dropped, Deleting]),
         ];
         for (condition, expected) in cases {
-            let numbers = matching("stage", 4, condition).await.into_iter();
+            let numbers = matching("stage", 4, condition).into_iter();
             let stages: Vec<_> = numbers.map(|stage| Stage::decode(stage).unwrap()).collect();
             assert_eq!(stages, expected, "{condition}");
         }
     }
 
-    #[tokio::test]
-    async fn conditions_on_decisions_select_the_kinds_that_they_name() {
+    #[test]
+    fn conditions_on_decisions_select_the_kinds_that_they_name() {
         let all = [
             DecisionKey::ACCOUNT,
             DecisionKey::SUBSCRIPTION,
@@ -170,21 +170,17 @@ mod tests {
             (decision_is!(t, AboutAccountOrSubscription), &all),
         ];
         for (condition, expected) in cases {
-            assert_eq!(
-                matching("kind", 8, condition).await,
-                expected,
-                "{condition}"
-            );
+            assert_eq!(matching("kind", 8, condition), expected, "{condition}");
         }
     }
 
-    #[tokio::test]
-    async fn conditions_on_spaces_select_the_ingest_mode_that_they_name() {
+    #[test]
+    fn conditions_on_spaces_select_the_ingest_mode_that_they_name() {
         for (condition, expected) in [
             (ingest_mode_is!(t, SystemOnly), IngestMode::SystemOnly),
             (ingest_mode_is!(t, All), IngestMode::All),
         ] {
-            let numbers = matching("ingest_mode", 1, condition).await.into_iter();
+            let numbers = matching("ingest_mode", 1, condition).into_iter();
             let modes: Vec<_> = numbers
                 .map(|number| ingest_policy(false, number.try_into().unwrap()).mode)
                 .collect();

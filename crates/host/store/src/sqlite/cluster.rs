@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sqlx::SqliteExecutor;
 
-use super::transaction::commit_counted;
-use super::write_lock::WriteLock;
-use super::{SqliteBackend, query};
+use super::SqliteBackend;
+use super::query::Query;
+use super::transaction::SqliteTransaction;
 use crate::codec::to_milliseconds;
 use crate::error::StoreResult;
 use crate::model::{Holder, Lease, Listener, Shard, Topic, WorkerInfo, WorkerLoad};
-use crate::sql::backend::{Coordinator, ReleaseKind};
+use crate::sql::backend::{BackendTransaction, Coordinator, ReleaseKind, TransactionKind};
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 
@@ -44,22 +43,13 @@ const RELEASE: &str =
     WHERE shard = $1 AND holder = $2 AND term = $3";
 
 impl SqliteBackend {
-    /// Renews a lease for `ttl`. Returns false, and renews nothing, if the lease was released or
-    /// taken over.
-    async fn renew(
-        &self,
-        executor: impl SqliteExecutor<'_>,
-        lease: &Lease,
-        ttl: Duration,
-    ) -> StoreResult<bool> {
-        let params: Params = &[
-            &lease.shard,
-            &lease.holder,
-            &lease.term,
-            &to_milliseconds(ttl),
-            &to_milliseconds(self.expiry_step),
-        ];
-        Ok(query::execute(executor, RENEW.into(), params).await? == 1)
+    async fn begin_plain(&self) -> StoreResult<Box<SqliteTransaction<'_>>> {
+        SqliteTransaction::begin(self, TransactionKind::Plain, &[]).await
+    }
+
+    /// Returns whether the statement changed a row.
+    async fn change(&self, sql: &'static str, params: Params<'_>) -> StoreResult<bool> {
+        Ok(self.writer.run(Query::new(sql, params)).await?.affected > 0)
     }
 
     fn notify_cluster_if(&self, has_changed: bool) -> bool {
@@ -79,10 +69,11 @@ impl Coordinator for SqliteBackend {
         leases: &[Lease],
         ttl: Duration,
     ) -> StoreResult<Vec<Lease>> {
-        let mut transaction = WriteLock::begin(&self.writer).await?;
-        let live = query::fetch(&mut *transaction, IS_LIVE.into(), &[&worker.id]).await?;
+        let mut transaction = self.begin_plain().await?;
+        let live = transaction.fetch(IS_LIVE.into(), &[&worker.id]).await?;
+        let [ttl, step] = [ttl, self.expiry_step].map(to_milliseconds);
         let params: Params = &[
-            &to_milliseconds(ttl),
+            &ttl,
             &worker.id,
             &worker.name,
             &worker.address,
@@ -90,12 +81,13 @@ impl Coordinator for SqliteBackend {
             &load.open_spaces,
             &load.connections,
             &load.versions_committed,
-            &to_milliseconds(self.expiry_step),
+            &step,
         ];
-        query::execute(&mut *transaction, REGISTER.into(), params).await?;
+        transaction.execute(REGISTER.into(), params).await?;
         let mut renewed = Vec::new();
         for lease in leases {
-            if self.renew(&mut *transaction, lease, ttl).await? {
+            let params: Params = &[&lease.shard, &lease.holder, &lease.term, &ttl, &step];
+            if transaction.execute(RENEW.into(), params).await? == 1 {
                 renewed.push(*lease);
             }
         }
@@ -112,19 +104,17 @@ impl Coordinator for SqliteBackend {
     ) -> StoreResult<Vec<Lease>> {
         let mut leases = Vec::new();
         for &shard in shards {
-            let mut transaction = WriteLock::begin(&self.writer).await?;
+            let mut transaction = self.begin_plain().await?;
             let params: Params = &[&shard, &holder, &to_milliseconds(ttl)];
-            if let Some(row) = query::fetch(&mut *transaction, ACQUIRE.into(), params)
-                .await?
-                .pop()
-            {
+            if let Some(row) = transaction.fetch(ACQUIRE.into(), params).await?.pop() {
                 let term = row.get(0)?;
-                commit_counted(transaction, &self.detector, shard).await?;
-                leases.push(Lease {
+                let lease = Lease {
                     shard,
                     holder,
                     term,
-                });
+                };
+                transaction.commit_counted(&[lease]).await?;
+                leases.push(lease);
             }
         }
         self.notify_cluster_if(!leases.is_empty());
@@ -133,7 +123,12 @@ impl Coordinator for SqliteBackend {
     }
 
     async fn renew_lease(&self, lease: &Lease, ttl: Duration) -> StoreResult<bool> {
-        self.renew(&self.writer, lease, ttl).await
+        let [ttl, step] = [ttl, self.expiry_step].map(to_milliseconds);
+        self.change(
+            RENEW,
+            &[&lease.shard, &lease.holder, &lease.term, &ttl, &step],
+        )
+        .await
     }
 
     async fn release_leases(&self, leases: &[Lease], kind: ReleaseKind) -> StoreResult<bool> {
@@ -141,15 +136,13 @@ impl Coordinator for SqliteBackend {
         let mut was_any_current = false;
         for lease in leases {
             let params: Params = &[&lease.shard, &lease.holder, &lease.term, &is_handover];
-            let released = query::execute(&self.writer, RELEASE.into(), params).await?;
-            was_any_current |= self.notify_cluster_if(released == 1);
+            was_any_current |= self.notify_cluster_if(self.change(RELEASE, params).await?);
         }
         Ok(was_any_current)
     }
 
     async fn update_registry(&self, sql: &'static str, params: Params<'_>) -> StoreResult<bool> {
-        let changed = query::execute(&self.writer, sql.into(), params).await?;
-        Ok(self.notify_cluster_if(changed > 0))
+        Ok(self.notify_cluster_if(self.change(sql, params).await?))
     }
 
     fn remaining_ttl_sql(&self) -> &'static str {

@@ -9,9 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use sqlx::AssertSqlSafe;
+use rusqlite::{Connection, OptionalExtension};
 
-use super::error::store_error;
 use super::{BUSY_TIMEOUT, SqliteBackend};
 use crate::error::StoreResult;
 
@@ -104,31 +103,12 @@ impl SqliteBackend {
     /// WAL. Returns true if the WAL is now empty and free pages remain, so that another call can
     /// return more.
     async fn reclaim_step(&self) -> StoreResult<bool> {
-        let mut writer = self.writer.acquire().await.map_err(store_error)?;
-        let [wait, usual_wait] = [CHECKPOINT_WAIT, BUSY_TIMEOUT].map(|wait| wait.as_millis());
+        let writer = self.writer.acquire().await?;
         let pages =
             (self.room() / PAGE_BYTES / 8).clamp(*VACUUM_PAGES.start(), *VACUUM_PAGES.end());
-        // The first checkpoint makes room for the vacuum, if the disk is nearly full.
-        let checkpoint = "PRAGMA wal_checkpoint(TRUNCATE)";
-        let sql = format!(
-            "PRAGMA busy_timeout = {wait}; {checkpoint}; PRAGMA incremental_vacuum({pages}); {checkpoint};
-            PRAGMA busy_timeout = {usual_wait}"
-        );
-        if let Err(error) = sqlx::raw_sql(AssertSqlSafe(sql))
-            .execute(&mut *writer)
-            .await
-        {
-            // Close the connection, because it still has the short busy timeout.
-            writer.close_on_drop();
-            return Err(store_error(error));
-        }
-        let free_pages = sqlx::query_scalar(
-            "SELECT freelist_count FROM pragma_freelist_count, pragma_auto_vacuum WHERE auto_vacuum > 0",
-        );
-        let free_pages: Option<i64> = free_pages
-            .fetch_optional(&mut *writer)
-            .await
-            .map_err(store_error)?;
+        let free_pages = writer
+            .call(move |connection| vacuum(connection, pages))
+            .await?;
         // Check that the WAL is now empty. A WAL checkpoint cannot empty it while a reader still
         // uses an older database snapshot.
         let is_checkpointed = !self.disk.wal.metadata().is_ok_and(|wal| wal.len() > 0);
@@ -139,4 +119,19 @@ impl SqliteBackend {
         }
         Ok(is_checkpointed && has_more)
     }
+}
+
+/// Frees up to `pages` pages and checkpoints the WAL. Returns the number of free pages that remain,
+/// or `None` if the file cannot shrink.
+fn vacuum(connection: &Connection, pages: u64) -> StoreResult<Option<i64>> {
+    // The first checkpoint makes room for the vacuum, if the disk is nearly full.
+    let checkpoint = || connection.pragma(None, "wal_checkpoint", "TRUNCATE", |_| Ok(()));
+    let free = |()| connection.pragma(None, "incremental_vacuum", pages, |_| Ok(()));
+    connection.busy_timeout(CHECKPOINT_WAIT)?;
+    let result = checkpoint().and_then(free).and_then(|()| checkpoint());
+    connection.busy_timeout(BUSY_TIMEOUT)?;
+    result?;
+
+    let sql = "SELECT freelist_count FROM pragma_freelist_count, pragma_auto_vacuum WHERE auto_vacuum > 0";
+    Ok(connection.query_one(sql, (), |row| row.get(0)).optional()?)
 }

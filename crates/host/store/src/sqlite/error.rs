@@ -3,27 +3,37 @@
 //! The messages are fixed texts, because SQLite's own messages could reveal a path or a stored
 //! value.
 
-use sqlx::Error;
+use rusqlite::{Error, ffi};
 
-use crate::error::{StoreError, driver_error};
+use crate::error::{StoreError, bad_column};
 use crate::sql::backend::WriteError;
 
-/// Translates the failure of a statement.
-pub(super) fn store_error(error: Error) -> StoreError {
-    extended_code(&error).map_or_else(|| driver_error(&error), describe_code)
-}
-
-/// Why SQLite rejected the rows of a batch, or `None` if the rows were not at fault.
-pub(super) fn batch_rejection(error: &Error) -> Option<&'static str> {
-    if error.as_database_error()?.is_unique_violation() {
-        Some(WriteError::ALREADY_STORED)
-    } else {
-        (extended_code(error)? & 0xff == 19).then_some(WriteError::VALUE_REJECTED)
+impl From<Error> for StoreError {
+    fn from(error: Error) -> StoreError {
+        match error {
+            Error::SqliteFailure(error, _) | Error::SqlInputError { error, .. } => {
+                describe_code(error.extended_code)
+            }
+            Error::InvalidColumnType(..)
+            | Error::FromSqlConversionFailure(..)
+            | Error::IntegralValueOutOfRange(..) => bad_column(),
+            _ => describe_code(ffi::SQLITE_MISUSE),
+        }
     }
 }
 
-pub(super) fn extended_code(error: &Error) -> Option<i32> {
-    error.as_database_error()?.code()?.parse().ok()
+impl From<Error> for WriteError {
+    fn from(error: Error) -> WriteError {
+        match error.sqlite_error().map(|error| error.extended_code) {
+            Some(ffi::SQLITE_CONSTRAINT_UNIQUE | ffi::SQLITE_CONSTRAINT_PRIMARYKEY) => {
+                WriteError::Rejected(WriteError::ALREADY_STORED)
+            }
+            Some(code) if code & 0xff == ffi::SQLITE_CONSTRAINT => {
+                WriteError::Rejected(WriteError::VALUE_REJECTED)
+            }
+            _ => WriteError::Store(error.into()),
+        }
+    }
 }
 
 /// Translates an extended SQLite result code into an error with a cause and a remedy. The code's
@@ -60,42 +70,36 @@ mod tests {
     use std::assert_matches;
     use std::time::Duration;
 
-    use sqlx::sqlite::SqliteConnectOptions;
-    use sqlx::{ConnectOptions, Connection, SqliteConnection};
+    use rusqlite::Connection;
 
     use super::*;
 
-    async fn fails(connection: &mut SqliteConnection, sql: &'static str) -> StoreError {
-        store_error(sqlx::query(sql).execute(connection).await.unwrap_err())
+    fn fails(connection: &Connection, sql: &str) -> StoreError {
+        connection.execute_batch(sql).unwrap_err().into()
     }
 
-    #[tokio::test]
-    async fn errors_are_classified_and_contain_no_value() {
+    #[test]
+    fn errors_are_classified_and_contain_no_value() {
         let folder = tempfile::tempdir().unwrap();
-        let options = SqliteConnectOptions::new()
-            .filename(folder.path().join("secret.sqlite"))
-            .create_if_missing(true)
-            .busy_timeout(Duration::ZERO);
-        let mut one = options.connect().await.unwrap();
-        let mut other = options.connect().await.unwrap();
-        sqlx::query("CREATE TABLE facts (secret TEXT PRIMARY KEY CHECK (secret <> 'no')) STRICT")
-            .execute(&mut one)
-            .await
-            .unwrap();
+        let open = |name: &str| Connection::open(folder.path().join(name));
+        let one = open("secret.sqlite").unwrap();
+        let other = open("secret.sqlite").unwrap();
+        other.busy_timeout(Duration::ZERO).unwrap();
+        let create = "CREATE TABLE facts (secret TEXT PRIMARY KEY CHECK (secret <> 'no')) STRICT";
+        one.execute_batch(create).unwrap();
 
-        let broken = fails(&mut one, "INSERT INTO facts VALUES ('no')").await;
+        let broken = fails(&one, "INSERT INTO facts VALUES ('no')");
         assert_matches!(broken, StoreError::Corrupt(_), "{broken}");
-        let unknown = fails(&mut one, "SELECT 'secret' FROM none").await;
+        let unknown = fails(&one, "SELECT 'secret' FROM none");
         assert_matches!(unknown, StoreError::Corrupt(_), "{unknown}");
-        let writing = one.begin_with("BEGIN IMMEDIATE").await.unwrap();
-        let busy = fails(&mut other, "INSERT INTO facts VALUES ('secret')").await;
+        one.execute_batch("BEGIN IMMEDIATE").unwrap();
+        let busy = fails(&other, "INSERT INTO facts VALUES ('secret')");
         assert_matches!(busy, StoreError::Unavailable(_), "{busy}");
-        writing.rollback().await.unwrap();
-        let fill = "PRAGMA max_page_count = 4; INSERT INTO facts VALUES (hex(zeroblob(99999)))";
-        let full = fails(&mut one, fill).await;
-        let read_only = fails(&mut one, "PRAGMA query_only = 1; DELETE FROM facts").await;
-        let missing = options.filename(folder.path().join("secret/missing"));
-        let missing = store_error(missing.connect().await.unwrap_err());
+        one.execute_batch("ROLLBACK").unwrap();
+        one.pragma_update(None, "max_page_count", 4).unwrap();
+        let full = fails(&one, "INSERT INTO facts VALUES (hex(zeroblob(99999)))");
+        let read_only = fails(&one, "PRAGMA query_only = 1; DELETE FROM facts");
+        let missing = open("secret/missing").unwrap_err().into();
         for (error, cause) in [
             (broken, "violates a constraint"),
             (unknown, "schema does not match"),

@@ -7,16 +7,16 @@ use std::time::Duration;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use rows::{Batch, VersionRow};
-use sqlx::SqlitePool;
 
 use crate::error::StoreError;
 use crate::model::{AcquireOutcome, Holder, Lease, NewSpace, SpaceBatch};
 use crate::sql::Store;
 use crate::sqlite::SqliteBackend;
+use crate::sqlite::pool::Pool;
 
 const DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
 
-async fn open(folder: &std::path::Path) -> (Arc<Store>, SqlitePool) {
+async fn open(folder: &std::path::Path) -> (Arc<Store>, Pool) {
     let backend = SqliteBackend::open(folder).await.unwrap();
     let writer = backend.writer.clone();
     (Arc::new(Store::new(backend)), writer)
@@ -66,16 +66,12 @@ fn large(space: ContentId, from: u64, count: u64) -> SpaceBatch {
     )
 }
 
-async fn allow_pages(writer: &SqlitePool, more: u32) {
-    let pages: u32 = sqlx::query_scalar("PRAGMA page_count")
-        .fetch_one(writer)
-        .await
-        .unwrap();
-    let limit = format!("PRAGMA max_page_count = {}", pages + more);
-    sqlx::query(sqlx::AssertSqlSafe(limit))
-        .execute(writer)
-        .await
-        .unwrap();
+async fn allow_pages(writer: &Pool, more: u32) {
+    let limit = writer.call(move |connection| {
+        let pages: u32 = connection.pragma_query_value(None, "page_count", |row| row.get(0))?;
+        Ok(connection.pragma_update(None, "max_page_count", pages + more)?)
+    });
+    limit.await.unwrap();
 }
 
 #[tokio::test]

@@ -1,137 +1,90 @@
-//! Runs list statements, which take a list of input rows, on SQLite. `write` sends all of its
-//! statements to the connection's thread in a single call.
+//! Translates a list statement into one that SQLite runs for each row of the list.
+//!
+//! `INSERT … SELECT` and `UPDATE … FROM` would make SQLite journal pages or fill a temporary table
+//! on every execution. The translation therefore puts the parameters into such a statement.
 
-use std::fmt::Write;
+use crate::sql::dialect::hide_parameters;
+use crate::sql::list::{ListStatement, ROWS, Shape};
 
-use sqlx::{AssertSqlSafe, SqliteConnection, SqliteExecutor};
-
-use super::error::{batch_rejection, store_error};
-use super::query::{SqliteQuery, bind};
-use crate::error::StoreResult;
-use crate::sql::backend::WriteError;
-use crate::sql::list::{Binding, ListStatement, ROWS};
-use crate::sql::param::{SqlType, Value};
-use crate::sql::row::Row;
-
-pub(super) async fn fetch(
-    executor: impl SqliteExecutor<'_>,
-    statement: &ListStatement<'_>,
-) -> StoreResult<Vec<Row>> {
-    let rows = build(&[statement], None).fetch_all(executor).await;
-    let rows = rows.map_err(store_error)?;
-    Ok(rows.into_iter().map(Row::Sqlite).collect())
+/// The statement's text for one row. The nth column is the parameter `?n`.
+pub(super) fn text(statement: &ListStatement<'_>) -> &'static str {
+    let shape = statement.shape();
+    shape.sqlite.get_or_init(|| translate(shape))
 }
 
-/// Runs the statements whose lists are not empty, and then `last` if they all succeed.
-pub(super) async fn write(
-    connection: &mut SqliteConnection,
-    statements: &[ListStatement<'_>],
-    last: Option<&str>,
-) -> Result<(), WriteError> {
-    let statements: Vec<_> = statements
-        .iter()
-        .filter(|statement| statement.len > 0)
-        .collect();
-    if statements.is_empty() && last.is_none() {
-        return Ok(());
+fn translate(shape: &Shape) -> String {
+    let columns = || shape.columns.iter().map(|(name, _)| *name).zip(1..);
+    let parameters: Vec<_> = columns().map(|(_, number)| format!("?{number}")).collect();
+    let parameters = parameters.join(", ");
+
+    let mut text = shape.sql.clone().for_sqlite().as_str().to_owned();
+    text = text.replace("IN (SELECT * FROM $rows)", &format!("= ({parameters})"));
+    if text.starts_with("INSERT")
+        && let Some((insert, select)) = text.split_once("SELECT *")
+        && let Some((more, upsert)) = select.split_once(" FROM $rows")
+    {
+        let upsert = upsert.trim_start_matches(" WHERE true");
+        text = format!("{insert}VALUES ({parameters}{more}){upsert}");
+    } else if text.starts_with("UPDATE")
+        && let Some((update, condition)) = text.split_once("FROM $rows")
+        && condition.trim_start().starts_with("WHERE")
+    {
+        text = format!("{update}{condition}");
     }
-    let result = build(&statements, last).execute(connection).await;
-    result
-        .map(drop)
-        .map_err(|error| match batch_rejection(&error) {
-            Some(reason) => WriteError::Rejected(reason),
-            None => WriteError::Store(store_error(error)),
-        })
+
+    if text.contains(ROWS) {
+        let row: Vec<_> = columns()
+            .map(|(name, number)| format!("?{number} AS {name}"))
+            .collect();
+        return text.replace(ROWS, &format!("(SELECT {}) AS requested", row.join(", ")));
+    }
+
+    // A name may begin with a shorter one.
+    let mut longest_first: Vec<_> = columns().collect();
+    longest_first.sort_by_key(|(name, _)| std::cmp::Reverse(name.len()));
+    for (name, number) in longest_first {
+        text = text.replace(&format!("requested.{name}"), &format!("?{number}"));
+    }
+    hide_parameters(&text)
 }
 
-/// Returns the statement's text with `$rows` expanded. `parameters` counts the parameters of the
-/// preceding statements. This statement's parameters are numbered after them, and added to the
-/// count.
-///
-/// With `Binding::Arrays`, the statement has two parameters: a JSON array with one array per input
-/// row, and a blob with all text and byte values concatenated. Each such value takes two elements
-/// of its row's array: its 1-based offset in the blob, and its length.
-pub(super) fn text(
-    statement: &ListStatement<'_>,
-    binding: Binding,
-    parameters: &mut usize,
-) -> String {
-    let json = *parameters + 1;
-    let strings = *parameters + 2;
-    let mut elements = (0..).map(|index| format!("value ->> {index}"));
-    let mut next = || elements.next().unwrap_or_default();
-    let columns = statement
-        .columns
-        .iter()
-        .zip(json..)
-        .map(|(column, parameter)| {
-            let value = match (binding, column.sql_type) {
-                (Binding::Scalars, _) => format!("${parameter}"),
-                (_, SqlType::Bool | SqlType::Int32 | SqlType::Integer) => next(),
-                (_, SqlType::Bytes) => format!("substr(${strings}, {}, {})", next(), next()),
-                (_, SqlType::Text) => {
-                    format!("CAST(substr(${strings}, {}, {}) AS TEXT)", next(), next())
-                }
-            };
-            format!("{value} AS {}", column.name)
-        });
-    let columns = columns.collect::<Vec<_>>().join(", ");
-    let (count, source) = match binding {
-        Binding::Scalars => (statement.columns.len(), String::new()),
-        Binding::Arrays => (2, format!(" FROM jsonb_each(${json}) AS element")),
-    };
-    *parameters += count;
-    let rows = format!("(SELECT {columns}{source}) AS requested");
-    let sql = statement.sql.clone().for_sqlite();
-    sql.as_str().replace(ROWS, &rows)
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sql::list::List;
 
-fn build(statements: &[&ListStatement<'_>], last: Option<&str>) -> SqliteQuery {
-    let binding = Binding::of(statements.iter().copied());
-    let mut parameters = 0;
-    let texts = statements
-        .iter()
-        .map(|statement| text(statement, binding, &mut parameters))
-        .chain(last.map(str::to_owned));
-    let query = sqlx::query(AssertSqlSafe(texts.collect::<Vec<_>>().join(";")));
-    statements
-        .iter()
-        .fold(query, |query, statement| match binding {
-            Binding::Scalars => {
-                let columns = statement.columns.iter();
-                columns.fold(query, |query, column| bind(query, &column.value(0)))
-            }
-            Binding::Arrays => bind_arrays(query, statement),
-        })
-}
-
-fn bind_arrays(query: SqliteQuery, statement: &ListStatement<'_>) -> SqliteQuery {
-    // The statement extracts each text or byte value from `strings` with `substr`, which returns
-    // NULL if the whole blob is empty. `strings` starts with a padding byte, so that empty values
-    // do not become NULL.
-    let mut json = String::from("[");
-    let mut strings = vec![0];
-    for row in 0..statement.len {
-        json.push_str(if row == 0 { "[" } else { ",[" });
-        for column in &statement.columns {
-            let mut append = |string: &[u8]| {
-                let offset = strings.len() + 1;
-                strings.extend_from_slice(string);
-                write!(json, "{offset},{},", string.len())
-            };
-            // Writing to a `String` cannot fail.
-            let _ = match (column.value(row), column.sql_type) {
-                (Value::Text(text), _) => append(text.as_bytes()),
-                (Value::Bytes(bytes), _) => append(bytes),
-                (Value::Null, SqlType::Text | SqlType::Bytes) => json.write_str("null,null,"),
-                (Value::Null, _) => json.write_str("null,"),
-                (Value::Bool(value), _) => write!(json, "{},", u8::from(value)),
-                (Value::Integer(value), _) => write!(json, "{value},"),
-            };
+    #[test]
+    fn a_list_statement_gets_its_row_as_parameters() {
+        let list = || {
+            let list = List::of(&[(1_i64, 2_i64)]);
+            list.with("id", |row| row.0).with("ids", |row| row.1)
+        };
+        for (statement, expected) in [
+            (
+                list().insert_into("t"),
+                "INSERT INTO t (id, ids) VALUES (?1, ?2)",
+            ),
+            (
+                list().delete_from("t"),
+                "DELETE FROM t WHERE (id, ids) = (?1, ?2)",
+            ),
+            (
+                list().statement(
+                    "INSERT INTO t SELECT *, 3 FROM $rows WHERE true ON CONFLICT DO NOTHING",
+                ),
+                "INSERT INTO t VALUES (?1, ?2, 3) ON CONFLICT DO NOTHING",
+            ),
+            (
+                list()
+                    .statement("UPDATE t SET a = requested.ids FROM $rows WHERE b = requested.id"),
+                "UPDATE t SET a = +?2  WHERE b = +?1",
+            ),
+            (
+                list().statement("SELECT requested.id, a FROM $rows LEFT JOIN t"),
+                "SELECT requested.id, a FROM (SELECT ?1 AS id, ?2 AS ids) AS requested LEFT JOIN t",
+            ),
+        ] {
+            assert_eq!(text(&statement), expected);
         }
-        json.pop();
-        json.push(']');
     }
-    json.push(']');
-    query.bind(json).bind(strings)
 }

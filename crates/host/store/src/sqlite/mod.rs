@@ -8,35 +8,39 @@ mod disk;
 mod error;
 #[cfg(test)]
 mod full_disk_tests;
-mod json;
 mod list;
+mod migrate;
 mod open;
 #[cfg(test)]
 mod plans;
+mod pool;
 mod query;
 mod read;
 mod reader;
+mod row;
 mod transaction;
-mod write_lock;
 
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sqlx::SqlitePool;
 
 use crate::error::{StoreError, StoreResult};
 use crate::middleware::{Next, Operation};
 use crate::model::{IntegrityCheck, Notifier, RollbackDetector};
-use crate::sql::backend::{Access, Backend, BackendTransaction, BulkReads, Fence, TransactionKind};
+use crate::sql::backend::{
+    Access, Backend, BackendTransaction, BulkReads, Commit, Fence, TransactionKind,
+};
 use crate::sql::dialect::Sql;
 use crate::sql::list::ListStatement;
 use crate::sql::param::Params;
 use crate::sql::row::Row;
-use error::store_error;
+use pool::Pool;
+use query::Query;
 use transaction::SqliteTransaction;
 
 pub use open::{DATABASE_FILE, LOCK_FILE, OpenError, is_folder_locked, lock_folder};
 pub use reader::SqliteReader;
+pub(crate) use row::SqliteRow;
 
 /// The statements that test whether a commit would succeed. The test row is committed before it is
 /// deleted, so that its pages must reach the disk. A row left by a crash is replaced by the next
@@ -53,14 +57,17 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
 const RECLAIM_TIMEOUT_AT_CLOSE: Duration = Duration::from_secs(2);
 
+/// The longest list that is looked up on the writing connection, if that is free.
+const MAX_WRITER_LIST: usize = 64;
+
 struct SqliteBackend {
     /// The pool with the single connection that writes.
-    writer: SqlitePool,
+    writer: Pool,
     /// A single connection that does not check foreign keys, for deleting versions. The `records`
     /// table has no index on the columns that refer to versions, so each foreign key check would
     /// scan that table.
-    unchecked_writer: SqlitePool,
-    readers: SqlitePool,
+    unchecked_writer: Pool,
+    readers: Pool,
     /// The data folder's lock. `None` in a [`SqliteReader`].
     lock: Option<durable_fs::FileLock>,
     /// The expiry times of renewed leases and reports are rounded up to a multiple of this
@@ -100,12 +107,12 @@ impl Backend for SqliteBackend {
                 &self.writer
             }
         };
-        query::fetch(pool, sql, params).await
+        Ok(pool.run(Query::new(sql, params)).await?.rows)
     }
 
     async fn execute(&self, sql: Sql, params: Params<'_>) -> StoreResult<u64> {
         self.protect_reserve().await;
-        query::execute(&self.writer, sql, params).await
+        Ok(self.writer.run(Query::new(sql, params)).await?.affected)
     }
 
     async fn begin<'a>(
@@ -114,9 +121,14 @@ impl Backend for SqliteBackend {
         fence: Option<Fence<'_>>,
     ) -> StoreResult<Box<dyn BackendTransaction + 'a>> {
         self.protect_reserve().await;
-        let transaction = SqliteTransaction::begin(self, kind, fence).await?;
+        let leases = fence.unwrap_or_default().leases;
+        let transaction = SqliteTransaction::begin(self, kind, leases).await?;
         self.disk.record_change();
-        Ok(Box::new(transaction))
+        Ok(transaction)
+    }
+
+    fn drive(&self, commit: Commit<'static>) -> Commit<'_> {
+        Box::pin(self.writer.poll(commit))
     }
 
     async fn has_room(&self, bytes: u64) -> bool {
@@ -129,18 +141,28 @@ impl Backend for SqliteBackend {
 
     async fn is_file_intact(&self, depth: IntegrityCheck) -> StoreResult<bool> {
         // The argument 1 makes either check stop at the first fault.
-        let check = sqlx::query_scalar::<_, String>(match depth {
+        let check = match depth {
             IntegrityCheck::Pages => "PRAGMA quick_check(1)",
             IntegrityCheck::PagesAndIndexes => "PRAGMA integrity_check(1)",
+        };
+        let verdict = self.readers.call(move |connection| {
+            Ok(connection.query_row(check, (), |row| row.get::<_, String>(0))?)
         });
-        match check.fetch_one(&self.readers).await.map_err(store_error) {
+        match verdict.await {
             Err(StoreError::Corrupt(_)) => Ok(false),
             verdict => Ok(verdict? == "ok"),
         }
     }
 
     async fn fetch_list(&self, statement: &ListStatement<'_>) -> StoreResult<Vec<Row>> {
-        list::fetch(&self.readers, statement).await
+        // A commit empties the page cache of every other connection, so a write's own lookup is
+        // cheapest on the writer. A long list would delay the next commit.
+        let writer = (statement.len <= MAX_WRITER_LIST).then(|| self.writer.try_acquire());
+        let connection = match writer.flatten() {
+            Some(writer) => writer,
+            None => self.readers.acquire().await?,
+        };
+        Ok(connection.run_once(Query::list(statement)).await?.rows)
     }
 
     fn bulk_reads(&self) -> &dyn BulkReads {
@@ -149,10 +171,7 @@ impl Backend for SqliteBackend {
 
     async fn probe(&self) -> StoreResult<()> {
         for sql in PROBE {
-            sqlx::query(sql)
-                .execute(&self.writer)
-                .await
-                .map_err(store_error)?;
+            self.writer.run(Query::new(sql, &[])).await?;
         }
         Ok(())
     }
@@ -170,4 +189,11 @@ impl Backend for SqliteBackend {
             tracing::warn!(%error, "cannot unlock the data folder; the lock is released when the process exits");
         }
     }
+}
+
+/// The rows of a statement that needs no schema.
+#[cfg(test)]
+pub(crate) fn select(sql: impl Into<Sql>) -> Vec<Row> {
+    let connection = rusqlite::Connection::open_in_memory().unwrap();
+    Query::new(sql, &[]).run(&connection).unwrap().rows
 }

@@ -4,26 +4,19 @@ use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use log::LevelFilter;
-use minca_sync::run::MAX_RUN_ITEMS;
-use sqlx::migrate::Migrator;
-use sqlx::sqlite::{
-    SqliteAutoVacuum, SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous,
-};
-use sqlx::{ConnectOptions, Connection, SqliteConnection, SqlitePool};
+use rusqlite::types::FromSql;
+use rusqlite::{Connection, OpenFlags};
 
 use super::disk::DiskState;
-use super::error::store_error;
+use super::migrate::migrate;
+use super::pool::Pool;
 use super::{BUSY_TIMEOUT, SqliteBackend};
 use crate::error::{StoreError, StoreResult};
-use crate::sql::{Store, schema};
+use crate::sql::Store;
 use durable_fs::{FileLock, create_folder};
-
-static MIGRATIONS: LazyLock<Migrator> = LazyLock::new(|| schema::migrator(schema::SQLITE));
 
 /// Name of the lock file in the data folder.
 pub const LOCK_FILE: &str = "holdfast.lock";
@@ -31,25 +24,33 @@ pub const LOCK_FILE: &str = "holdfast.lock";
 pub const DATABASE_FILE: &str = "holdfast.sqlite";
 
 /// The number of read connections.
-const READERS: u32 = 8;
-/// The number of prepared statements that each connection caches. The store has about 150
-/// statements.
+pub(super) const READERS: u32 = 8;
+/// The number of prepared statements that each connection caches.
 const PREPARED_STATEMENTS: usize = 256;
-/// The number of result rows that a read connection buffers. The buffer is small because one row
-/// can be a version of 15 MiB.
-pub(super) const ROWS_READ_AHEAD: usize = 16;
-/// The number of result rows that the writer connection buffers. The writer's rows are short, and
-/// splitting a run reads many of them. With a small buffer, the connection's thread and the caller
-/// would wake each other for every row.
-const WRITER_ROWS_READ_AHEAD: usize = 2 * MAX_RUN_ITEMS;
-/// The size of the writer connection's page cache: 16 MiB. SQLite reads a negative value as KiB.
-const WRITER_CACHE: &str = "-16384";
-/// The WAL size that triggers a WAL checkpoint, in pages (32 MiB). Version ids are hashes, so
-/// inserts change pages all over the id index. A WAL checkpoint copies each changed page once,
-/// however often it changed, so a large WAL saves writes to the database file.
-const WAL_CHECKPOINT_PAGES: &str = "8192";
-/// The size to which the WAL is truncated after a checkpoint: 64 MiB.
-const WAL_SIZE_LIMIT: &str = "67108864";
+
+/// A pragma's name and value.
+pub(super) type Setting = (&'static str, &'static str);
+
+const SETTINGS: &[Setting] = &[
+    ("journal_mode", "WAL"),
+    ("synchronous", "FULL"),
+    // On macOS, flushing a file does not flush the drive's cache unless this pragma is set.
+    ("fullfsync", "1"),
+    // In pages, so 32 MiB. Version ids are hashes, so inserts change pages all over the id index. A
+    // checkpoint copies each changed page once, however often it changed, so a large WAL saves writes.
+    ("wal_autocheckpoint", "8192"),
+    // The WAL is truncated to 64 MiB after a checkpoint.
+    ("journal_size_limit", "67108864"),
+];
+
+/// A negative cache size is in KiB.
+const WRITER: &[Setting] = &[
+    ("foreign_keys", "1"),
+    ("cache_size", "-16384"),
+    ("secure_delete", "ON"),
+];
+const UNCHECKED_WRITER: &[Setting] = &[("foreign_keys", "0"), ("secure_delete", "FAST")];
+const READER: &[Setting] = &[("foreign_keys", "1"), ("query_only", "1")];
 
 /// `synchronous = FULL`: a commit is on disk before it returns.
 const SYNCHRONOUS_FULL: i64 = 2;
@@ -110,68 +111,34 @@ impl SqliteBackend {
             .mode(0o640)
             .open(folder.join(DATABASE_FILE));
 
-        let options = SqliteConnectOptions::new()
-            .filename(folder.join(DATABASE_FILE))
-            .create_if_missing(true)
-            .journal_mode(SqliteJournalMode::Wal)
-            .synchronous(SqliteSynchronous::Full)
-            .foreign_keys(true)
-            .busy_timeout(BUSY_TIMEOUT)
-            .statement_cache_capacity(PREPARED_STATEMENTS)
-            .row_buffer_size(ROWS_READ_AHEAD)
-            // The cost test counts these events. They contain the SQL text but no parameter values.
-            .log_statements(LevelFilter::Trace)
-            // Do not warn of slow statements. A WAL checkpoint on a busy disk is slow but harmless,
-            // and the metrics already time every operation.
-            .log_slow_statements(LevelFilter::Off, Duration::MAX)
-            .pragma("wal_autocheckpoint", WAL_CHECKPOINT_PAGES)
-            .pragma("journal_size_limit", WAL_SIZE_LIMIT)
-            // Keep temporary data in memory, because a container may have no writable temporary
-            // directory.
-            .pragma("temp_store", "MEMORY")
-            // On macOS, flushing a file does not flush the drive's cache unless this pragma is set.
-            .pragma("fullfsync", "1");
-
-        // Connect once without a pool, because the pools would retry a failure until they time out.
-        // Set `auto_vacuum` only for a new file: the mode can be chosen only while the file is
-        // empty, and setting the pragma on an existing file would cause a write.
-        let is_new = !folder
-            .join(DATABASE_FILE)
-            .metadata()
-            .is_ok_and(|file| file.len() > 0);
-        let mut first_options = options.clone();
-        if is_new {
-            first_options = first_options.auto_vacuum(SqliteAutoVacuum::Incremental);
-        }
-        let mut first = first_options.connect().await.map_err(store_error)?;
-        check_settings(&mut first, ForeignKeys::Checked).await?;
-        first.close().await.map_err(store_error)?;
-
-        let writer_options = options
-            .clone()
-            .pragma("cache_size", WRITER_CACHE)
-            .pragma("secure_delete", "ON");
-        let writer_options = writer_options.row_buffer_size(WRITER_ROWS_READ_AHEAD);
-        let writer = pool(1, ForeignKeys::Checked).connect_with(writer_options);
-        let writer = writer.await.map_err(store_error)?;
-
-        check_schema(&writer).await?;
-        let migrated = schema::tolerant(&MIGRATIONS).run(&writer).await;
-        migrated.map_err(|error| schema::error(error, store_error))?;
-        end_leases(&writer).await.map_err(store_error)?;
-
-        let bulk_options = options
-            .clone()
-            .foreign_keys(false)
-            .pragma("secure_delete", "FAST");
-        let unchecked_writer = pool(1, ForeignKeys::Unchecked).connect_lazy_with(bulk_options);
-        let reader_options = options.pragma("query_only", "1");
-        let readers = pool(READERS, ForeignKeys::Checked).connect_with(reader_options);
+        let pool = |size, settings: &'static [Setting], foreign_keys| {
+            let file = folder.join(DATABASE_FILE);
+            Pool::new(size, move || {
+                // The mode can be chosen only while the file is empty, and setting it later would
+                // cause a write.
+                let is_new = !file.metadata().is_ok_and(|file| file.len() > 0);
+                let first = is_new.then_some(&("auto_vacuum", "INCREMENTAL"));
+                let settings = first.into_iter().chain(SETTINGS).chain(settings);
+                let access = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE;
+                let connection = connect(&file, access, settings)?;
+                check_settings(&connection, foreign_keys)?;
+                Ok(connection)
+            })
+        };
+        let writer = pool(1, WRITER, ForeignKeys::Checked);
+        writer.connect().await?;
+        let prepare = |connection: &Connection| {
+            migrate(connection)?;
+            Ok(connection.execute_batch(END_LEASES)?)
+        };
+        writer.call(prepare).await?;
+        let readers = pool(READERS, READER, ForeignKeys::Checked);
+        readers.connect().await?;
 
         Ok(SqliteBackend {
             writer,
-            unchecked_writer,
-            readers: readers.await.map_err(store_error)?,
+            unchecked_writer: pool(1, UNCHECKED_WRITER, ForeignKeys::Unchecked),
+            readers,
             lock: Some(lock),
             disk: DiskState::new(folder),
             expiry_step: Duration::from_millis(1),
@@ -183,14 +150,24 @@ impl SqliteBackend {
 
 /// Removes the previous process's registration and leases, because holding the folder's lock proves
 /// that the process has exited. Each lease keeps its term, so that the next term is higher.
-async fn end_leases(writer: &SqlitePool) -> Result<(), sqlx::Error> {
-    sqlx::query(
-        "UPDATE leases SET holder = NULL, expires_at = 0, writer_term = term + 1 WHERE holder IS NOT NULL;
-        DELETE FROM workers; DELETE FROM processes",
-    )
-        .execute(writer)
-        .await?;
-    Ok(())
+const END_LEASES: &str =
+    "UPDATE leases SET holder = NULL, expires_at = 0, writer_term = term + 1 WHERE holder IS NOT NULL;
+    DELETE FROM workers; DELETE FROM processes";
+
+pub(super) fn connect<'a>(
+    file: &Path,
+    access: OpenFlags,
+    settings: impl IntoIterator<Item = &'a Setting>,
+) -> StoreResult<Connection> {
+    let connection = Connection::open_with_flags(file, access | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
+    connection.busy_timeout(BUSY_TIMEOUT)?;
+    connection.set_prepared_statement_cache_capacity(PREPARED_STATEMENTS);
+    // A container may have no writable temporary directory.
+    connection.pragma_update(None, "temp_store", "MEMORY")?;
+    for (name, value) in settings {
+        connection.pragma(None, name, value, |_| Ok(()))?;
+    }
+    Ok(connection)
 }
 
 /// Locks a data folder until the result is dropped. Creates the folder if necessary.
@@ -228,40 +205,10 @@ enum ForeignKeys {
     Unchecked,
 }
 
-/// Returns the options for a pool whose connections never expire. The pool checks each new
-/// connection's durability and foreign key settings.
-fn pool(connections: u32, foreign_keys: ForeignKeys) -> SqlitePoolOptions {
-    SqlitePoolOptions::new()
-        .max_connections(connections)
-        .idle_timeout(None)
-        .max_lifetime(None)
-        // Never warn about a slow wait for a connection. All writes queue for the single writer
-        // connection, so on a slow disk each write would log a warning.
-        .acquire_slow_threshold(Duration::MAX)
-        // Do not test a connection before using it, because a connection to a local file cannot go
-        // stale.
-        .test_before_acquire(false)
-        // On a full or failing disk, SQLite rolls a transaction back by itself. sqlx still
-        // considers it open and could never begin another, so discard the connection.
-        .before_acquire(|connection, _| {
-            Box::pin(async move { Ok(!connection.is_in_transaction()) })
-        })
-        .after_connect(move |connection, _| {
-            Box::pin(async move {
-                check_settings(connection, foreign_keys)
-                    .await
-                    .map_err(|error| sqlx::Error::Configuration(Box::new(error)))
-            })
-        })
-}
-
 /// Checks that the connection really uses the settings that durability depends on, and that it
 /// enforces foreign keys as `foreign_keys` requires.
-async fn check_settings(
-    connection: &mut SqliteConnection,
-    foreign_keys: ForeignKeys,
-) -> Result<(), OpenError> {
-    let synchronous: i64 = read_setting(connection, "PRAGMA synchronous").await?;
+fn check_settings(connection: &Connection, foreign_keys: ForeignKeys) -> Result<(), OpenError> {
+    let synchronous: i64 = read_setting(connection, "synchronous")?;
     if synchronous < SYNCHRONOUS_FULL {
         return Err(OpenError::Setting {
             setting: "synchronous",
@@ -269,7 +216,7 @@ async fn check_settings(
             found: synchronous.to_string(),
         });
     }
-    let journal: String = read_setting(connection, "PRAGMA journal_mode").await?;
+    let journal: String = read_setting(connection, "journal_mode")?;
     if journal != "wal" {
         return Err(OpenError::Setting {
             setting: "journal_mode",
@@ -277,7 +224,7 @@ async fn check_settings(
             found: journal,
         });
     }
-    let found: bool = read_setting(connection, "PRAGMA foreign_keys").await?;
+    let found: bool = read_setting(connection, "foreign_keys")?;
     let expected = foreign_keys == ForeignKeys::Checked;
     if found != expected {
         return Err(OpenError::Setting {
@@ -289,38 +236,8 @@ async fn check_settings(
     Ok(())
 }
 
-async fn read_setting<T>(
-    connection: &mut SqliteConnection,
-    pragma: &'static str,
-) -> Result<T, OpenError>
-where
-    T: for<'r> sqlx::Decode<'r, sqlx::Sqlite> + sqlx::Type<sqlx::Sqlite> + Send + Unpin,
-{
-    let value = sqlx::query_scalar(pragma).fetch_one(connection).await;
-    Ok(value.map_err(store_error)?)
-}
-
-/// Refuses a newer schema unless it is declared compatible with this program.
-pub(super) async fn check_schema(pool: &SqlitePool) -> StoreResult<()> {
-    let migrated: i64 = sqlx::query_scalar(
-        "SELECT count(*) FROM sqlite_schema WHERE type = 'table' AND name = '_sqlx_migrations'",
-    )
-    .fetch_one(pool)
-    .await
-    .map_err(store_error)?;
-    if migrated == 0 {
-        return Ok(());
-    }
-    let found: i64 = sqlx::query_scalar("SELECT coalesce(max(version), 0) FROM _sqlx_migrations")
-        .fetch_one(pool)
-        .await
-        .map_err(store_error)?;
-    let known = schema::latest(&MIGRATIONS);
-    let is_compatible = sqlx::query_scalar::<_, bool>(schema::IS_COMPATIBLE).bind(known);
-    if found > known && !is_compatible.fetch_one(pool).await.map_err(store_error)? {
-        return Err(StoreError::UnknownSchema { found, known });
-    }
-    Ok(())
+fn read_setting<T: FromSql>(connection: &Connection, name: &str) -> StoreResult<T> {
+    Ok(connection.pragma_query_value(None, name, |row| row.get(0))?)
 }
 
 #[cfg(test)]
@@ -328,59 +245,58 @@ mod tests {
     use std::assert_matches;
 
     use super::*;
+    use crate::sqlite::migrate::MIGRATIONS;
+    use crate::sqlite::query::Query;
 
-    async fn rejected_setting(options: SqliteConnectOptions) -> &'static str {
-        let mut connection = options.connect().await.unwrap();
-        match check_settings(&mut connection, ForeignKeys::Checked)
-            .await
-            .unwrap_err()
-        {
-            OpenError::Setting { setting, .. } => setting,
-            other => panic!("expected a setting, got {other}"),
+    #[test]
+    fn a_connection_with_unsafe_settings_is_refused() {
+        let check = |change: &[Setting]| {
+            let folder = tempfile::tempdir().unwrap();
+            let file = folder.path().join(DATABASE_FILE);
+            let settings = SETTINGS.iter().chain(WRITER).chain(change);
+            let connection = connect(&file, OpenFlags::default(), settings).unwrap();
+            check_settings(&connection, ForeignKeys::Checked)
+        };
+        check(&[]).unwrap();
+        for change in [
+            ("synchronous", "NORMAL"),
+            ("foreign_keys", "0"),
+            ("journal_mode", "DELETE"),
+        ] {
+            assert_matches!(check(&[change]), Err(OpenError::Setting { setting, .. }) if setting == change.0);
         }
     }
 
     #[tokio::test]
-    async fn a_connection_with_unsafe_settings_is_refused() {
+    async fn a_changed_migration_is_refused() {
         let folder = tempfile::tempdir().unwrap();
-        let good = SqliteConnectOptions::new()
-            .filename(folder.path().join("one.sqlite"))
-            .create_if_missing(true)
-            .journal_mode(SqliteJournalMode::Wal)
-            .synchronous(SqliteSynchronous::Full)
-            .foreign_keys(true);
-        let mut connection = good.connect().await.unwrap();
-        check_settings(&mut connection, ForeignKeys::Checked)
-            .await
-            .unwrap();
-        drop(connection);
-
-        let normal = good.clone().synchronous(SqliteSynchronous::Normal);
-        assert_eq!(rejected_setting(normal).await, "synchronous");
-        let loose = good.clone().foreign_keys(false);
-        assert_eq!(rejected_setting(loose).await, "foreign_keys");
-        let rollback = good
-            .filename(folder.path().join("another.sqlite"))
-            .journal_mode(SqliteJournalMode::Delete);
-        assert_eq!(rejected_setting(rollback).await, "journal_mode");
+        let store = SqliteBackend::open(folder.path()).await.unwrap();
+        let change = Query::new(
+            "UPDATE _sqlx_migrations SET checksum = x'00' WHERE version = 2",
+            &[],
+        );
+        store.writer.run(change).await.unwrap();
+        crate::sql::backend::Backend::close(&store).await;
+        let error = SqliteBackend::open(folder.path()).await.err().unwrap();
+        assert!(
+            error.to_string().contains("migration 2 was applied by"),
+            "{error}"
+        );
     }
 
     #[tokio::test]
     async fn a_newer_schema_is_refused_unless_it_is_declared_compatible() {
         let folder = tempfile::tempdir().unwrap();
         let store = SqliteBackend::open(folder.path()).await.unwrap();
-        sqlx::query(
+        let newer =
             "INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time)
              VALUES (9999, 'newer', 1, x'00', 0);
-             INSERT INTO schema_compatibility VALUES (9999, 1)",
-        )
-        .execute(&store.writer)
-        .await
-        .unwrap();
+             INSERT INTO schema_compatibility VALUES (9999, 1)";
+        store.writer.run(Query::new(newer, &[])).await.unwrap();
         crate::sql::backend::Backend::close(&store).await;
         let store = SqliteBackend::open(folder.path()).await.unwrap();
-        let undeclare = sqlx::query("DELETE FROM schema_compatibility");
-        undeclare.execute(&store.writer).await.unwrap();
+        let undeclare = Query::new("DELETE FROM schema_compatibility", &[]);
+        store.writer.run(undeclare).await.unwrap();
         store.writer.close().await;
         drop(store);
         match SqliteBackend::open(folder.path()).await.err().unwrap() {

@@ -5,13 +5,14 @@ use std::assert_matches;
 
 use rusqlite::StatementStatus;
 use rusqlite::config::DbConfig;
-use sqlx::{AssertSqlSafe, Row, SqlitePool};
 
+use super::pool::Pool;
+use super::query::Query;
 use super::{DATABASE_FILE, SqliteBackend, list, read, transaction};
 use crate::model::RecordKind;
 use crate::sql::commit;
 use crate::sql::dialect::Sql;
-use crate::sql::list::{Binding, ListStatement};
+use crate::sql::list::ListStatement;
 use crate::sql::operations::backup::{
     compaction, deferrals, flush, quarantine, records, recovery, restore, scrub, scrub_listings,
     scrub_schedule,
@@ -26,19 +27,19 @@ use crate::sql::operations::spaces::{
 };
 
 /// The plan steps of every statement in `sql`.
-async fn plan(pool: &SqlitePool, sql: impl Into<Sql>) -> Vec<String> {
+async fn plan(pool: &Pool, sql: impl Into<Sql>) -> Vec<String> {
     let mut steps = Vec::new();
     for statement in sql.into().for_sqlite().as_str().split(';') {
-        let explain = AssertSqlSafe(format!("EXPLAIN QUERY PLAN {statement}"));
-        let rows = sqlx::query(explain).fetch_all(pool).await.unwrap();
-        steps.extend(rows.iter().map(|row| row.get::<String, _>("detail")));
+        let explain = Sql::generated(format!("EXPLAIN QUERY PLAN {statement}"));
+        let rows = pool.run(Query::new(explain, &[])).await.unwrap().rows;
+        steps.extend(rows.iter().map(|row| row.get::<String>("detail").unwrap()));
     }
     assert!(!steps.is_empty());
     steps
 }
 
 /// The steps that read or buffer more rows than the statement asks for.
-async fn unbounded_steps(pool: &SqlitePool, sql: impl Into<Sql>) -> Vec<String> {
+async fn unbounded_steps(pool: &Pool, sql: impl Into<Sql>) -> Vec<String> {
     let mut steps = plan(pool, sql).await;
     steps.retain(|step| is_unbounded(step));
     steps
@@ -154,7 +155,9 @@ fn statements() -> Vec<Sql> {
         quota::WITHHOLD,
         read::ITEMS,
         read::RUNS,
+        read::SPACE,
         read::UNFLUSHED,
+        read::VERSION,
         recipients::BY_SUBSCRIPTION,
         recipients::PAGE,
         recipients::REMOVE,
@@ -219,8 +222,9 @@ fn statements() -> Vec<Sql> {
         passes::UNCLAIMED_BY_KEY,
         passes::SHARED_SPACE,
         passes::CURRENT_TARGET,
-        transaction::BEGIN_COMMIT,
-        transaction::SPACES,
+        transaction::COUNT_WRITE,
+        transaction::LEASE,
+        transaction::SPACE,
         versions::ACCESS_IDS,
         versions::BODIES,
         versions::BYTES_USED,
@@ -251,21 +255,16 @@ fn statements() -> Vec<Sql> {
         versions::OPEN,
     ];
 
+    let text: fn(&ListStatement<'_>) -> String = |statement| list::text(statement).to_owned();
     let mut lists = Vec::new();
-    let texts: [fn(&ListStatement<'_>) -> String; 2] = [
-        |statement| list::text(statement, Binding::Arrays, &mut 0),
-        |statement| list::text(statement, Binding::Scalars, &mut 0),
-    ];
-    for text in texts {
-        lists.extend(commit::map_statements(text));
-        lists.extend(crate::sql::backup_writes::map_statements(text));
-        lists.push(text(&recovery::update_stale_statement(&[])));
-        lists.push(text(&versions::read_statement(&[])));
-        lists.push(text(&lifecycle::read_policies_statement(&[])));
-    }
+    lists.extend(commit::map_statements(text));
+    lists.extend(crate::sql::backup_writes::map_statements(text));
+    lists.push(text(&recovery::update_stale_statement(&[])));
+    lists.push(text(&versions::read_statement(&[])));
+    lists.push(text(&lifecycle::read_policies_statement(&[])));
     // Skip the plain inserts, which read no rows. Their plans do list a search of the tables that
     // refer to the inserted row, but SQLite runs that search only while a foreign key is violated.
-    lists.retain(|sql| !(sql.starts_with("INSERT") && sql.ends_with("AS requested")));
+    lists.retain(|sql| !(sql.starts_with("INSERT") && sql.contains("VALUES")));
 
     single_text
         .map(Sql::from)
@@ -320,15 +319,6 @@ async fn statements_read_only_the_requested_rows() {
             "{sql:?}"
         );
     }
-
-    let steps = unbounded_steps(&backend.writer, read::ALL_VERSIONS_IF_SMALL).await;
-    assert_eq!(steps, [""; 0]);
-
-    // The one scan in `VERSIONS` is allowed, because it reads only the requested versions to add up
-    // their sizes.
-    let mut steps = unbounded_steps(&backend.writer, read::VERSIONS).await;
-    steps.retain(|step| !step.starts_with("SCAN (subquery") && step != "SCAN measured");
-    assert_eq!(steps, [""; 0]);
 
     // The sort in `POSTPONE_BY_SPACE` is allowed, because it covers only the subscriptions that
     // host the requested spaces. The statement sorts them to lock them in order.

@@ -1,76 +1,47 @@
-//! Bulk reads: runs, items and versions.
-//!
-//! Fetching a row from the connection's thread costs several times more than decoding it, so runs,
-//! items and requested versions are concatenated into one row per request. Unflushed versions are
-//! streamed until the size limit is reached.
+//! Bulk reads: runs, items and versions. Each decodes its rows on the connection's thread.
 
 use async_trait::async_trait;
-use data_encoding::HEXUPPER;
-use futures::TryStreamExt;
 use minca_record::content_id::ContentId;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
 use rows::StoredVersion;
-use sqlx::SqlitePool;
+use rusqlite::{Connection, OptionalExtension, Row, params};
 
-use super::error::store_error;
-use super::json::{ids_json, spans_json, texts_json};
-use crate::codec::{decode_item_key, item, sums, to_limit};
-use crate::error::{StoreError, StoreResult, corrupt};
+use super::pool::Pool;
+use super::query::{in_snapshot, record_call};
+use crate::codec::{decode_item_key, item, span_bounds, sums};
+use crate::error::StoreResult;
 use crate::sql::backend::BulkReads;
 use crate::sql::collection_name::{escape, unescape};
-use crate::sql::row::{Row, group_by_position};
-use crate::version_codec::{VersionColumns, VersionDecoder, decode_version};
+use crate::version_codec::{VersionColumns, VersionDecoder};
 
-pub(super) const RUNS: &str = "SELECT requested.key, (
-        SELECT group_concat(hex(r.first) || hex(r.sum) || hex(r.shallow) || r.items) FROM runs r
-        WHERE r.space = c.space AND r.collection = c.collection
-    )
-    FROM spaces s
-    CROSS JOIN json_each(?2) AS requested
-    CROSS JOIN collections c ON c.space = s.space AND c.name = requested.value
-    WHERE s.id = ?1";
+pub(super) const SPACE: &str = "SELECT space FROM spaces WHERE id = +?1";
 
-/// Selects the items of each span in `?2`, as one list per span. If `?3` is true, the statement
-/// selects the full set instead of the shallow set, and reads only the index. An item that cannot
-/// be decoded is left out, like a missing row.
+pub(super) const RUNS: &str = "SELECT r.first, r.items, r.sum, r.shallow FROM collections c
+    CROSS JOIN runs r ON r.space = c.space AND r.collection = c.collection
+    WHERE c.space = +?1 AND c.name = +?2
+    ORDER BY r.first";
+
+/// Selects the items of one span. If `?7` is true, the statement selects the full set instead of the
+/// shallow set, and reads only the index. An item that cannot be decoded is left out, like a missing
+/// row.
 pub(super) const ITEMS: &str =
-    "WITH requested (space, collection, position, from_time, from_id, to_time, to_id) AS MATERIALIZED (
-        SELECT c.space, c.collection, span.value ->> 0,
-            span.value ->> 1, unhex(span.value ->> 2), span.value ->> 3, unhex(span.value ->> 4)
-        FROM spaces s
-        CROSS JOIN json_each(?2) AS named
-        CROSS JOIN collections c ON c.space = s.space AND c.name = named.key
-        CROSS JOIN json_each(named.value) AS span
-        WHERE s.id = ?1
-    )
-    SELECT requested.position, (
-        SELECT group_concat(hex(v.id) || v.timestamp)
-        FROM versions v INDEXED BY versions_by_item
-        WHERE v.space = requested.space AND v.collection = requested.collection
-            AND (v.timestamp, v.id) >= (requested.from_time, requested.from_id)
-            AND (v.timestamp, v.id) < (requested.to_time, requested.to_id)
-            AND length(v.id) = 32 AND v.timestamp >= 0
-            AND (?3 OR v.always_shallow OR v.body IS NOT NULL)
-    )
-    FROM requested";
+    "SELECT v.timestamp, v.id FROM versions v INDEXED BY versions_by_item
+    WHERE v.space = +?1
+        AND v.collection = (SELECT collection FROM collections WHERE space = +?1 AND name = +?2)
+        AND (v.timestamp, v.id) >= (+?3, +?4) AND (v.timestamp, v.id) < (+?5, +?6)
+        AND length(v.id) = 32 AND v.timestamp >= 0
+        AND (?7 OR v.always_shallow OR v.body IS NOT NULL)
+    ORDER BY v.timestamp, v.id";
 
-/// Selects the versions `v` that `$source` yields, as a single row. Each column after the first
-/// concatenates one field of all those versions. The first column says how to split the other
-/// columns, with [`LAYOUT_FIELDS`] numbers for each version: its `$position` in the request, its
-/// `body_bytes`, and its length in each other column (-1 for NULL).
+/// Selects the columns that [`decode`] reads, and then `$more`.
 macro_rules! select_versions {
-    ($position:literal, $source:literal, $condition:literal) => {
+    ($more:literal, $source:literal, $condition:literal) => {
         concat!(
-            "SELECT group_concat(concat_ws(',', ",
-            $position,
-            ", v.body_bytes,
-                ifnull(octet_length(c.name), -1), length(v.key), length(v.envelope),
-                ifnull(length(n.bytes), -1), ifnull(length(v.body), -1))),
-            CAST(group_concat(c.name, '') AS BLOB), CAST(group_concat(v.key, '') AS BLOB),
-            CAST(group_concat(v.envelope, '') AS BLOB), CAST(group_concat(n.bytes, '') AS BLOB),
-            CAST(group_concat(v.body, '') AS BLOB) FROM ",
+            "SELECT c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes, ",
+            $more,
+            " FROM ",
             $source,
             " LEFT JOIN collections c ON c.space = v.space AND c.collection = v.collection
             LEFT JOIN notes n ON n.space = v.space AND n.note = v.note WHERE ",
@@ -79,74 +50,66 @@ macro_rules! select_versions {
     };
 }
 
-/// Selects all requested versions if they fit into `?3` bytes together, and otherwise none. This is
-/// the usual case, and it avoids the costly running total of [`VERSIONS`].
-pub(super) const ALL_VERSIONS_IF_SMALL: &str = select_versions!(
-    "requested.rowid",
-    "json_each(?2) AS requested
-    CROSS JOIN spaces s ON s.id = ?1
-    CROSS JOIN versions v ON v.space = s.space AND v.id = unhex(requested.value)",
-    "(
-        SELECT total(v.stub_bytes + v.body_bytes) FROM json_each(?2) AS requested
-        CROSS JOIN spaces s ON s.id = ?1
-        CROSS JOIN versions v ON v.space = s.space AND v.id = unhex(requested.value)
-    ) <= ?3"
+pub(super) const VERSION: &str = select_versions!(
+    "v.stub_bytes + v.body_bytes",
+    "versions v",
+    "v.space = +?1 AND v.id = +?2"
 );
-
-/// Selects the requested versions that fit into `?3` bytes, and the first version even if it does
-/// not fit.
-pub(super) const VERSIONS: &str = select_versions!(
-    "measured.position",
-    "(
-        SELECT v.no, requested.rowid AS position, count(*) OVER list AS nth,
-            total(v.stub_bytes + v.body_bytes) OVER list AS bytes
-        FROM json_each(?2) AS requested
-        CROSS JOIN spaces s ON s.id = ?1
-        CROSS JOIN versions v ON v.space = s.space AND v.id = unhex(requested.value)
-        WINDOW list AS (ORDER BY requested.rowid ROWS UNBOUNDED PRECEDING)
-    ) AS measured
-    CROSS JOIN versions v ON v.no = measured.no",
-    "measured.bytes <= ?3 OR measured.nth = 1"
-);
-
-const LAYOUT_FIELDS: usize = 7;
 
 /// Selects the unflushed versions of the space `?1` in commit order. During a restore, skips the
 /// versions that were read from the bucket.
-pub(super) const UNFLUSHED: &str =
-    "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes, v.no
-    FROM spaces s
-    CROSS JOIN flush_queue q ON q.space = s.space
-    CROSS JOIN versions v ON v.no = q.version
-    LEFT JOIN collections c ON c.space = v.space AND c.collection = v.collection
-    LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
-    WHERE s.id = ?1 AND (s.restore_priority IS NULL OR NOT q.in_bucket)
-    ORDER BY q.version";
+pub(super) const UNFLUSHED: &str = select_versions!(
+    "v.no, v.id",
+    "spaces s CROSS JOIN flush_queue q ON q.space = s.space CROSS JOIN versions v ON v.no = q.version",
+    "s.space = +?1 AND (s.restore_priority IS NULL OR NOT q.in_bucket) ORDER BY q.version"
+);
+
+impl Pool {
+    /// Runs `read` on one snapshot, with the number of `space`. A space without a row gets a number
+    /// that matches nothing.
+    async fn read_space<T: Send + 'static>(
+        &self,
+        space: &ContentId,
+        read: impl FnOnce(&Connection, Option<i64>) -> StoreResult<T> + Send + 'static,
+    ) -> StoreResult<T> {
+        let id = *space.digest();
+        self.call(move |connection| {
+            record_call(0);
+            in_snapshot(connection, || {
+                let mut select = connection.prepare_cached(SPACE)?;
+                let number = select.query_one([id], |row| row.get(0)).optional()?;
+                read(connection, number)
+            })
+        })
+        .await
+    }
+}
 
 #[async_trait]
-impl BulkReads for SqlitePool {
+impl BulkReads for Pool {
     async fn runs(
         &self,
         space: &ContentId,
         collections: &[String],
         depth: Depth,
     ) -> StoreResult<Vec<Vec<Run>>> {
-        let rows: Vec<ListRow> = sqlx::query_as(RUNS)
-            .bind(space.digest().as_slice())
-            .bind(texts_json(collections.iter().map(|name| escape(name))))
-            .fetch_all(self)
-            .await
-            .map_err(store_error)?;
-        let runs = parse_lists(&rows, |text| {
-            let (first, text) = parse_hex::<40>(text)?;
-            let (sum, text) = parse_hex::<32>(text)?;
-            let (shallow, items) = parse_hex::<40>(text)?;
-            Ok(Run {
-                first: decode_item_key(&first)?,
-                sum: sums(parse_integer(items)?, &sum, &shallow)?.at(depth),
-            })
-        });
-        group_by_position(runs, collections.len(), |run| run.first)
+        let collections = collections.to_vec();
+        self.read_space(space, move |connection, space| {
+            let mut select = connection.prepare_cached(RUNS)?;
+            let run = |row: &Row<'_>| {
+                let blob = |index| bytes(row, index).unwrap_or_default();
+                Ok(Run {
+                    first: decode_item_key(blob(0))?,
+                    sum: sums(row.get(1)?, blob(2), blob(3))?.at(depth),
+                })
+            };
+            let runs = |name: &String| {
+                let rows = select.query_and_then(params![space, escape(name)], run)?;
+                rows.collect::<StoreResult<_>>()
+            };
+            collections.iter().map(runs).collect()
+        })
+        .await
     }
 
     async fn items(
@@ -155,19 +118,22 @@ impl BulkReads for SqlitePool {
         spans: &[(String, Vec<Span>)],
         depth: Depth,
     ) -> StoreResult<Vec<Vec<Item>>> {
-        let rows: Vec<ListRow> = sqlx::query_as(ITEMS)
-            .bind(space.digest().as_slice())
-            .bind(spans_json(spans))
-            .bind(depth == Depth::Full)
-            .fetch_all(self)
-            .await
-            .map_err(store_error)?;
-        let items = parse_lists(&rows, |text| {
-            let (id, timestamp) = parse_hex::<32>(text)?;
-            item(parse_integer(timestamp)?, &id)
-        });
-        let count = spans.iter().map(|(_, spans)| spans.len()).sum();
-        group_by_position(items, count, |item| *item)
+        let collections = spans.to_vec();
+        self.read_space(space, move |connection, space| {
+            let mut select = connection.prepare_cached(ITEMS)?;
+            let decode = |row: &Row<'_>| item(row.get(0)?, bytes(row, 1).unwrap_or_default());
+            let is_full = depth == Depth::Full;
+            let mut found = Vec::new();
+            for (name, spans) in &collections {
+                for (from, to) in spans.iter().map(span_bounds) {
+                    let params = params![space, escape(name), from.0, from.1, to.0, to.1, is_full];
+                    let items = select.query_and_then(params, decode)?;
+                    found.push(items.collect::<StoreResult<_>>()?);
+                }
+            }
+            Ok(found)
+        })
+        .await
     }
 
     async fn versions(
@@ -176,58 +142,26 @@ impl BulkReads for SqlitePool {
         ids: &[ContentId],
         max_bytes: usize,
     ) -> StoreResult<Vec<StoredVersion>> {
-        let query = |sql: &'static str| {
-            sqlx::query(sql)
-                .bind(space.digest().as_slice())
-                .bind(ids_json(ids))
-                .bind(to_limit(max_bytes))
-        };
-        let all = query(ALL_VERSIONS_IF_SMALL).fetch_one(self).await;
-        let mut row = Row::Sqlite(all.map_err(store_error)?);
-        if row.is_null(0)? {
-            let prefix = query(VERSIONS).fetch_one(self).await;
-            row = Row::Sqlite(prefix.map_err(store_error)?);
-        }
-
-        let layout = row.get::<Option<&str>>(0)?.into_iter();
-        let layout = layout.flat_map(|list| list.split(',').map(parse_integer));
-        let layout = layout.collect::<StoreResult<Vec<_>>>()?;
-        let mut columns = [&[][..]; 5];
-        for (column, index) in columns.iter_mut().zip(1..) {
-            *column = row.get::<Option<&[u8]>>(index)?.unwrap_or_default();
-        }
-
-        let mut versions = Vec::with_capacity(layout.len() / LAYOUT_FIELDS);
+        let ids = ids.to_vec();
         let mut decoder = VersionDecoder::new(space);
-        for &[position, body_bytes, ref lengths @ ..] in layout.as_chunks::<LAYOUT_FIELDS>().0 {
-            let id = usize::try_from(position)
-                .ok()
-                .and_then(|index| ids.get(index));
-            let id = *id.ok_or_else(malformed_list)?;
-            let [name, key, envelope, note, body] = std::array::from_fn(|index| {
-                columns[index].split_off(..usize::try_from(lengths[index]).ok()?)
-            });
-
-            let mut decode = || {
-                let columns = VersionColumns {
-                    id,
-                    collection: unescape(&String::from_utf8_lossy(name?)),
-                    key: key?,
-                    envelope: envelope?,
-                    note,
-                    body,
-                    body_bytes: body_bytes.try_into().ok()?,
+        self.read_space(space, move |connection, space| {
+            let mut select = connection.prepare_cached(VERSION)?;
+            let mut versions = Vec::with_capacity(ids.len());
+            let mut total = 0_usize;
+            for id in ids {
+                let mut rows = select.query(params![space, id.digest()])?;
+                let Some(row) = rows.next()? else {
+                    continue;
                 };
-                decoder.decode(columns)
-            };
-            versions.push((
-                position,
-                decode().unwrap_or_else(|| StoredVersion::damaged(id)),
-            ));
-        }
-
-        versions.sort_by_key(|(position, _)| *position);
-        Ok(versions.into_iter().map(|(_, version)| version).collect())
+                total = total.saturating_add(row.get(6).unwrap_or(0));
+                if total > max_bytes && !versions.is_empty() {
+                    break;
+                }
+                versions.push(decode(&mut decoder, id, row));
+            }
+            Ok(versions)
+        })
+        .await
     }
 
     /// Returns a space's unflushed versions in commit order, each with its row number. The result
@@ -237,54 +171,45 @@ impl BulkReads for SqlitePool {
         space: &ContentId,
         max_bytes: usize,
     ) -> StoreResult<Vec<(i64, StoredVersion)>> {
-        let query = sqlx::query(UNFLUSHED).bind(space.digest().as_slice());
-        let mut rows = query.fetch(self);
-        let mut versions = Vec::new();
-        let mut bytes = 0;
-        while let Some(row) = rows.try_next().await.map_err(store_error)? {
-            let row = Row::Sqlite(row);
-            let version = decode_version(space, &row, 0);
-            bytes += version.stored_bytes();
-            if bytes > max_bytes && !versions.is_empty() {
-                break;
+        let mut decoder = VersionDecoder::new(space);
+        self.read_space(space, move |connection, space| {
+            let mut select = connection.prepare_cached(UNFLUSHED)?;
+            let mut rows = select.query([space])?;
+            let mut versions = Vec::new();
+            let mut total = 0;
+            while let Some(row) = rows.next()? {
+                let id = ContentId::from_digest(row.get(7).unwrap_or_default());
+                let version = decode(&mut decoder, id, row);
+                total += version.stored_bytes();
+                if total > max_bytes && !versions.is_empty() {
+                    break;
+                }
+                versions.push((row.get(6)?, version));
             }
-            versions.push((row.get(7)?, version));
-        }
-        Ok(versions)
+            Ok(versions)
+        })
+        .await
     }
 }
 
-/// One result row: the index of the request that it answers, and the results as a comma-separated
-/// list. The list is `None` if the request has no results.
-type ListRow = (i64, Option<String>);
-
-/// Parses every list element and pairs it with its row's position.
-fn parse_lists<T>(
-    rows: &[ListRow],
-    parse: impl Fn(&str) -> StoreResult<T>,
-) -> impl Iterator<Item = StoreResult<(i64, T)>> {
-    let elements = rows.iter().flat_map(|(position, list)| {
-        let elements = list.iter().flat_map(|list| list.split(','));
-        elements.map(move |text| (*position, text))
-    });
-    elements.map(move |(position, text)| Ok((position, parse(text)?)))
+/// `None` unless the column is a text or a blob.
+fn bytes<'a>(row: &'a Row<'_>, index: usize) -> Option<&'a [u8]> {
+    row.get_ref(index).ok()?.as_bytes().ok()
 }
 
-/// Decodes `LENGTH` bytes of hex from the start of `text`, and returns the remainder too.
-fn parse_hex<const LENGTH: usize>(text: &str) -> StoreResult<([u8; LENGTH], &str)> {
-    let mut bytes = [0; LENGTH];
-    let (hex, rest) = text
-        .split_at_checked(2 * LENGTH)
-        .ok_or_else(malformed_list)?;
-    let decoded = HEXUPPER.decode_mut(hex.as_bytes(), &mut bytes);
-    decoded.map_err(|_| malformed_list())?;
-    Ok((bytes, rest))
-}
-
-fn parse_integer(text: &str) -> StoreResult<i64> {
-    text.parse().map_err(|_| malformed_list())
-}
-
-fn malformed_list() -> StoreError {
-    corrupt("a query returned a malformed list")
+/// Decodes the first columns of `select_versions!`.
+fn decode(decoder: &mut VersionDecoder, id: ContentId, row: &Row<'_>) -> StoredVersion {
+    let columns = || {
+        Some(VersionColumns {
+            id,
+            collection: unescape(&String::from_utf8_lossy(bytes(row, 0)?)),
+            key: bytes(row, 1)?,
+            envelope: bytes(row, 2)?,
+            note: bytes(row, 3),
+            body: bytes(row, 4),
+            body_bytes: row.get(5).ok()?,
+        })
+    };
+    let version = columns().and_then(|columns| decoder.decode(columns));
+    version.unwrap_or_else(|| StoredVersion::damaged(id))
 }

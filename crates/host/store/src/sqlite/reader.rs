@@ -5,24 +5,25 @@ use std::path::Path;
 
 use async_trait::async_trait;
 use futures::StreamExt;
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream};
 use minca_record::content_id::ContentId;
 use rows::StoredVersion;
-use sqlx::SqlitePool;
-use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
+use rusqlite::OpenFlags;
+use tokio::sync::mpsc;
 
+use super::SqliteBackend;
 use super::disk::DiskState;
-use super::error::store_error;
-use super::open::{DATABASE_FILE, OpenError, ROWS_READ_AHEAD, check_schema};
-use super::{BUSY_TIMEOUT, SqliteBackend, query};
+use super::migrate::check_schema;
+use super::open::{DATABASE_FILE, OpenError, READERS, connect};
+use super::pool::Pool;
+use super::query::Query;
 use crate::error::{StoreError, StoreResult};
 use crate::model::SpaceStatus;
 use crate::reader::SpaceReader;
 use crate::sql::Store;
-use crate::sql::dialect::Sql;
 use crate::sql::operations::backup::quarantine;
 use crate::sql::operations::spaces::lifecycle;
-use crate::sql::row::{FromRow, Row};
+use crate::sql::row::FromRow;
 use crate::version_codec::decode_version;
 
 /// Selects all versions of the space `?1` in commit order. A subquery sorts only the version
@@ -37,6 +38,9 @@ const ALL_VERSIONS: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.b
     LEFT JOIN collections c ON c.space = v.space AND c.collection = v.collection
     LEFT JOIN notes n ON n.space = v.space AND n.note = v.note";
 
+/// The versions that a stream reads ahead. They are few, because one can have 15 MiB.
+const READ_AHEAD: usize = 16;
+
 /// A read-only view of a data folder. It takes no lock or lease, so a host may run or start on the
 /// same folder.
 ///
@@ -44,7 +48,7 @@ const ALL_VERSIONS: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.b
 /// because the host cannot truncate its WAL in the meantime.
 pub struct SqliteReader {
     /// A single connection, in a transaction that is never committed.
-    pool: SqlitePool,
+    pool: Pool,
     disk: DiskState,
 }
 
@@ -54,15 +58,7 @@ impl SqliteReader {
     /// # Errors
     /// [`OpenError::Folder`] if there is no database; [`OpenError::Store`].
     pub async fn open(folder: &Path) -> Result<SqliteReader, OpenError> {
-        let snapshot =
-            SqlitePoolOptions::new()
-                .max_connections(1)
-                .after_connect(|connection, _| {
-                    Box::pin(
-                        async move { sqlx::query("BEGIN").execute(connection).await.map(drop) },
-                    )
-                });
-        SqliteReader::connect(folder, snapshot).await
+        SqliteReader::connect(folder, 1, "BEGIN").await
     }
 
     /// Opens the database in `folder` as a store on which every write fails, and every read sees the
@@ -71,36 +67,57 @@ impl SqliteReader {
     /// # Errors
     /// Like [`SqliteReader::open`].
     pub async fn observe(folder: &Path) -> Result<Store, OpenError> {
-        let reader = SqliteReader::connect(folder, SqlitePoolOptions::new()).await?;
-        Ok(reader.into_store())
+        Ok(SqliteReader::connect(folder, READERS, "")
+            .await?
+            .into_store())
     }
 
-    async fn connect(folder: &Path, pool: SqlitePoolOptions) -> Result<SqliteReader, OpenError> {
+    /// Each of the `connections` first runs `setup`.
+    async fn connect(
+        folder: &Path,
+        connections: u32,
+        setup: &'static str,
+    ) -> Result<SqliteReader, OpenError> {
         let file = folder.join(DATABASE_FILE);
         match file.try_exists() {
             Ok(true) => {}
             Ok(false) => return Err(OpenError::Folder(ErrorKind::NotFound)),
             Err(error) => return Err(OpenError::Folder(error.kind())),
         }
-        let options = SqliteConnectOptions::new()
-            .filename(file)
-            // Open read-only only if the WAL already exists. Otherwise a read-only connection would
-            // create the WAL files and leave them behind.
-            .read_only(folder.join(format!("{DATABASE_FILE}-wal")).exists())
-            .pragma("temp_store", "MEMORY")
-            .busy_timeout(BUSY_TIMEOUT)
-            .row_buffer_size(ROWS_READ_AHEAD)
-            .pragma("query_only", "1");
-        let pool = pool
-            .idle_timeout(None)
-            .max_lifetime(None)
-            .test_before_acquire(false)
-            .connect_with(options)
-            .await
-            .map_err(store_error)?;
-        check_schema(&pool).await?;
+        // Without a WAL, a read-only connection would create the WAL files and leave them behind.
+        let access = if folder.join(format!("{DATABASE_FILE}-wal")).exists() {
+            OpenFlags::SQLITE_OPEN_READ_ONLY
+        } else {
+            OpenFlags::SQLITE_OPEN_READ_WRITE
+        };
+        let pool = Pool::new(connections, move || {
+            let connection = connect(&file, access, &[("query_only", "1")])?;
+            connection.execute_batch(setup).map_err(StoreError::from)?;
+            Ok(connection)
+        });
+        pool.call(check_schema).await?;
         let disk = DiskState::new(folder);
         Ok(SqliteReader { pool, disk })
+    }
+
+    /// Streams the versions of `space` that `query` selects.
+    fn stream(
+        &self,
+        space: ContentId,
+        query: Query<'static>,
+    ) -> BoxStream<'_, StoreResult<StoredVersion>> {
+        let (sender, mut receiver) = mpsc::channel(READ_AHEAD);
+        let reading = self.pool.call(move |connection| {
+            let send = |row| {
+                sender
+                    .blocking_send(decode_version(&space, &row, 0))
+                    .is_ok()
+            };
+            query.stream(connection, send)
+        });
+        let versions = stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok);
+        let failure = stream::once(reading).filter_map(async |result| result.err().map(Err));
+        stream::select(versions, failure).boxed()
     }
 
     /// Converts the reader into a store on which every write fails.
@@ -121,36 +138,32 @@ impl SqliteReader {
 #[async_trait]
 impl SpaceReader for SqliteReader {
     async fn space_status(&mut self, space: &ContentId) -> StoreResult<Option<SpaceStatus>> {
-        let mut rows = query::fetch(&self.pool, lifecycle::STATUS.into(), &[space]).await?;
-        rows.pop().map(SpaceStatus::from_row).transpose()
+        let mut found = self
+            .pool
+            .run(Query::new(lifecycle::STATUS, &[space]))
+            .await?;
+        found.rows.pop().map(SpaceStatus::from_row).transpose()
     }
 
     async fn all_versions<'a>(
         &'a mut self,
         space: &ContentId,
     ) -> StoreResult<BoxStream<'a, StoreResult<StoredVersion>>> {
-        let sql = "SELECT space FROM spaces WHERE id = $1";
-        let mut rows = query::fetch(&self.pool, sql.into(), &[space]).await?;
-        let number: i64 = rows.pop().ok_or(StoreError::NotHosted)?.get(0)?;
-        let rows = sqlx::query(ALL_VERSIONS).bind(number).fetch(&self.pool);
-        let space = *space;
-        let versions = rows.map(move |row| {
-            Ok(decode_version(
-                &space,
-                &Row::Sqlite(row.map_err(store_error)?),
-                0,
-            ))
-        });
-        Ok(versions.boxed())
+        let mut found = self
+            .pool
+            .run(Query::new(super::read::SPACE, &[space]))
+            .await?;
+        let number: i64 = found.rows.pop().ok_or(StoreError::NotHosted)?.get(0)?;
+        Ok(self.stream(*space, Query::new(ALL_VERSIONS, &[&number]).into_owned()))
     }
 
     fn quarantined_versions<'a>(
         &'a mut self,
         space: &'a ContentId,
     ) -> BoxStream<'a, StoreResult<StoredVersion>> {
-        let query = sqlx::query(Sql::from(quarantine::UNRESTORED).for_sqlite());
-        let rows = query.bind(space.digest().as_slice()).fetch(&self.pool);
-        let rows = rows.map(|row| row.map(Row::Sqlite).map_err(store_error));
-        rows.map(|row| Ok(decode_version(space, &row?, 0))).boxed()
+        self.stream(
+            *space,
+            Query::new(quarantine::UNRESTORED, &[space]).into_owned(),
+        )
     }
 }

@@ -7,8 +7,7 @@ use minca_record::content_id::ContentId;
 use minca_sync::run::Span;
 use minca_sync::shallow::Depth;
 use rows::{RowQuery, StoredVersion, VersionRow};
-use sqlx::sqlite::SqliteConnectOptions;
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection, PgConnection};
+use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use store::postgres::{PostgresOptions, migrate};
 use store::{Lease, PostgresReader, SpaceReader, SqliteReader, Store};
 use tempfile::TempDir;
@@ -91,13 +90,10 @@ impl Fixture {
 
         let changed = match &self.database {
             Database::Sqlite(folder) => {
-                let options = SqliteConnectOptions::new()
-                    .filename(folder.path().join(store::DATABASE_FILE))
-                    .foreign_keys(false)
-                    .pragma("ignore_check_constraints", "1");
-                let mut connection = options.connect().await.unwrap();
-                let result = sqlx::raw_sql(sql).execute(&mut connection).await;
-                result.unwrap().rows_affected()
+                let database = testkit::sqlite::Database::open_unchecked(folder);
+                database
+                    .execute(format!("PRAGMA ignore_check_constraints = 1; {}", sql.0))
+                    .await
             }
             Database::Postgres(server) => {
                 let mut connection = PgConnection::connect(&server.url()).await.unwrap();

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use store::{OpenError, Store};
 use tempfile::TempDir;
+use testkit::sqlite::Database;
 
 /// A store in a temporary folder, which is removed on drop.
 struct Fixture {
@@ -254,25 +255,19 @@ async fn a_reader_streams_a_consistent_snapshot() {
 
 #[tokio::test]
 async fn migration_5_forgets_the_segments_that_were_recorded_as_empty() {
-    use sqlx::Connection;
-
     let Fixture { store, folder } = setup().await;
     let (space, _) = conformance::host_space(&store, 1).await;
     store.close().await;
     drop(store);
-    let database = folder.path().join("holdfast.sqlite");
-    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(database);
-    let mut connection = sqlx::SqliteConnection::connect_with(&options)
-        .await
-        .unwrap();
-    let rewind = sqlx::raw_sql(
+    let database = Database::open(&folder);
+    let rewind = database.execute(
         "INSERT INTO segments (space, writer, counter, name, bytes, versions)
         SELECT space, zeroblob(16), column1, '', 1, zeroblob(column2) FROM spaces, (VALUES (1, 0), (2, 32));
         ALTER TABLE watermark RENAME COLUMN recoveries TO epoch;
         DELETE FROM _sqlx_migrations WHERE version = 5",
     );
-    rewind.execute(&mut connection).await.unwrap();
-    connection.close().await.unwrap();
+    rewind.await;
+    drop(database);
 
     let store = open(folder.path()).await;
     let kept = store.segment_keys(&space).await.unwrap();
@@ -282,37 +277,30 @@ async fn migration_5_forgets_the_segments_that_were_recorded_as_empty() {
 
 #[tokio::test]
 async fn deletion_covers_batches_within_one_writer_and_across_writers() {
-    use sqlx::Connection;
-
     let Fixture { store, folder } = setup().await;
     let (deleted, lease) = conformance::host_space(&store, 1).await;
     conformance::host_space(&store, 2).await;
-    let database = folder.path().join("holdfast.sqlite");
-    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(database);
-    let mut connection = sqlx::SqliteConnection::connect_with(&options)
-        .await
-        .unwrap();
-    let insert = sqlx::query(
+    let database = Database::open(&folder);
+    let insert = database.execute(
         "WITH RECURSIVE numbers (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM numbers WHERE n < 23999)
         INSERT INTO segments (space, writer, counter, name, bytes, versions)
         SELECT space, unhex(printf('%032x', n / 12000)), n % 12000, '', 1, x'' FROM spaces, numbers",
     );
-    insert.execute(&mut connection).await.unwrap();
+    insert.await;
 
     store.unhost_space(&lease, &deleted).await.unwrap();
     store.begin_deleting(&lease, &deleted).await.unwrap();
     store.delete_rows(&lease, &deleted).await.unwrap();
 
-    let counts = sqlx::query_scalar("SELECT count(*) FROM segments GROUP BY space");
-    let counts: Vec<i64> = counts.fetch_all(&mut connection).await.unwrap();
+    let counts: Vec<i64> = database
+        .column("SELECT count(*) FROM segments GROUP BY space")
+        .await;
     assert_eq!(counts, [24_000]);
 }
 
 #[tokio::test]
 async fn deletion_and_stripping_leave_no_dangling_foreign_keys() {
     use crate::conformance::{deletion, strip};
-    use sqlx::Connection;
-
     // Deletion runs without foreign key checks.
     for is_stripped in [true, false] {
         let Fixture { store, folder } = setup().await;
@@ -322,12 +310,10 @@ async fn deletion_and_stripping_leave_no_dangling_foreign_keys() {
             deletion::an_unhosted_space_is_deleted_and_others_are_not(&store).await
         }
         store.close().await;
-        let database = folder.path().join("holdfast.sqlite");
-        let options = sqlx::sqlite::SqliteConnectOptions::new().filename(database);
-        let mut connection = sqlx::SqliteConnection::connect_with(&options)
-            .await
-            .unwrap();
-        let violations = sqlx::query("PRAGMA foreign_key_check").fetch_all(&mut connection);
-        assert_eq!(violations.await.unwrap().len(), 0);
+        let database = Database::open(&folder);
+        assert_eq!(
+            database.column::<String>("PRAGMA foreign_key_check").await,
+            [""; 0]
+        );
     }
 }

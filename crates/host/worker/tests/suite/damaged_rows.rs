@@ -8,9 +8,8 @@ use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 use minca_record::record_key::owned_key;
 use minca_sync::message::{Message, RequestId, write_want};
-use sqlx::sqlite::SqliteConnectOptions;
-use sqlx::{AssertSqlSafe, ConnectOptions};
 use testkit::signer::{Draft, VersionSigner, key, note, space, version_id};
+use testkit::sqlite::Database;
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
@@ -87,23 +86,12 @@ async fn restart(host: TestWorker) -> TestWorker {
 }
 
 async fn inflict(host: &TestWorker, Damage(table, column, change): Damage) {
-    let file = host.folder.path().join("db").join(store::DATABASE_FILE);
-    let options = SqliteConnectOptions::new().filename(file);
-    let mut connection = options.connect().await.unwrap();
+    let database = Database::open(host.folder.path().join("db"));
     let select = format!("SELECT {column} FROM {table} WHERE note IS NOT NULL");
-    let select = sqlx::query_scalar(AssertSqlSafe(select));
-    let mut bytes: Vec<u8> = select.fetch_one(&mut connection).await.unwrap();
+    let mut bytes: Vec<u8> = database.value(select).await;
     change(&mut bytes);
     let update = format!("UPDATE {table} SET {column} = $1 WHERE note IS NOT NULL");
-    let update = sqlx::query(AssertSqlSafe(update)).bind(bytes);
-    assert_eq!(
-        update
-            .execute(&mut connection)
-            .await
-            .unwrap()
-            .rows_affected(),
-        1
-    );
+    assert_eq!(database.change(update, [bytes]).await, 1);
 }
 
 /// Connects as a new device, and returns the answer to a `want` for `versions`.

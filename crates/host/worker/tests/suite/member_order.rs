@@ -1,7 +1,6 @@
 //! A public body keeps the member order of its first whole copy (02 §3.1).
 
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use backup::{HostBucket, InconsistencyKind, scrub_space};
@@ -10,10 +9,9 @@ use minca_record::content_id::ContentId;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
 use minca_record::segment::SegmentName;
 use minca_sync::message::{Message, RequestId, write_want};
-use sqlx::ConnectOptions;
-use sqlx::sqlite::SqliteConnectOptions;
 use testkit::eventually;
 use testkit::signer::{Draft, VersionSigner, key, space, to_stub, version_id};
+use testkit::sqlite::Database;
 use worker::WorkerConfig;
 
 use crate::restore::fixture::{
@@ -193,11 +191,10 @@ async fn rewrite_segment(folder: &tempfile::TempDir, old: &str, new: &str) {
     fs::remove_file(path).unwrap();
     fs::write(path.with_file_name(&name), content).unwrap();
 
-    let database = Path::new("db").join(store::DATABASE_FILE);
-    let options = SqliteConnectOptions::new().filename(folder.path().join(database));
-    let mut connection = options.connect().await.unwrap();
-    let update = sqlx::query("UPDATE segments SET name = ?").bind(name);
-    update.execute(&mut connection).await.unwrap();
+    let database = Database::open(folder.path().join("db"));
+    database
+        .change("UPDATE segments SET name = ?", [name])
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,11 +10,10 @@ use minca_record::constitution::Constitution;
 use minca_record::json::Object;
 use minca_sync::close::Close;
 use minca_sync::message::Message;
-use sqlx::sqlite::SqliteConnectOptions;
-use sqlx::{ConnectOptions, Connection};
 use store::{NewSpace, Resource, Scope, SuspensionTarget};
 use testkit::poll::TIMEOUT;
 use testkit::signer::{Draft, VersionSigner, key, note, private_space, space, version_id};
+use testkit::sqlite::Database;
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
@@ -304,13 +303,13 @@ async fn the_periodic_check_finds_a_change_that_woke_no_socket() {
     assert_eq!(message, None, "the check woke an unchanged space");
 
     // The sums change without a commit, as in a rollback that the worker has not detected.
-    let file = host.folder.path().join("db").join(store::DATABASE_FILE);
-    let options = SqliteConnectOptions::new().filename(file);
-    let mut database = options.connect().await.unwrap();
-    let update = sqlx::query("UPDATE collections SET sum = randomblob(32)");
-    let updated = update.execute(&mut database).await.unwrap();
-    assert_eq!(updated.rows_affected(), 1);
-    database.close().await.unwrap();
+    let database = Database::open(host.folder.path().join("db"));
+    assert_eq!(
+        database
+            .execute("UPDATE collections SET sum = randomblob(32)")
+            .await,
+        1
+    );
     socket.assert_woken(&mut host.front).await;
 }
 

@@ -9,6 +9,7 @@ use bucket::FolderStore;
 use minca_record::constitution::Constitution;
 use testkit::flaky_bucket::FlakyBucket;
 use testkit::signer::{Draft, VersionSigner, key, space};
+use testkit::sqlite::Database;
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
@@ -240,11 +241,10 @@ async fn an_incremental_scrub_restores_an_unrecorded_segment() {
     host.avoid_full_scrub().await;
     let database = host.folder.path().join("db").join(store::DATABASE_FILE);
     let backup = host.folder.path().join("backup");
-    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(&database);
-    let mut connection = sqlx::ConnectOptions::connect(&options).await.unwrap();
-    let copy = sqlx::query("VACUUM INTO $1").bind(backup.to_str().unwrap());
-    copy.execute(&mut connection).await.unwrap();
-    sqlx::Connection::close(connection).await.unwrap();
+    let target = [backup.to_str().unwrap().to_owned()];
+    Database::open(host.folder.path().join("db"))
+        .change("VACUUM INTO $1", target)
+        .await;
 
     let host = host.write("lost").await;
     std::fs::remove_dir_all(database.parent().unwrap()).unwrap();
@@ -404,33 +404,19 @@ async fn a_quarantined_copy_is_deleted_after_restore_and_scrub() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: ./test core"]
 async fn a_rebuild_does_not_revive_a_stripped_version_that_a_segment_still_has() {
-    use sqlx::ConnectOptions;
-
     let (folder, space, _) = populate().await;
     let store = open(&folder, "db").await;
     let stripped = store.segments(&space.id()).await.unwrap()[0].versions[1];
     store.close().await;
     // The sums still count it, which is what makes the scrub rebuild the space.
-    let file = folder.path().join("db").join(store::DATABASE_FILE);
-    let options = sqlx::sqlite::SqliteConnectOptions::new()
-        .filename(file)
-        .foreign_keys(false);
-    let mut connection = options.connect().await.unwrap();
+    let database = Database::open_unchecked(folder.path().join("db"));
     for sql in [
         "INSERT INTO removed_versions (space, since, id) SELECT space, 0, id FROM versions WHERE id = $1",
         "DELETE FROM versions WHERE id = $1",
     ] {
-        let query = sqlx::query(sql).bind(&stripped.digest()[..]);
-        assert_eq!(
-            query
-                .execute(&mut connection)
-                .await
-                .unwrap()
-                .rows_affected(),
-            1
-        );
+        assert_eq!(database.change(sql, [*stripped.digest()]).await, 1);
     }
-    sqlx::Connection::close(connection).await.unwrap();
+    drop(database);
 
     let config = WorkerConfig {
         compact_after: Duration::ZERO,
@@ -457,11 +443,10 @@ async fn a_rebuild_does_not_revive_a_stripped_version_that_a_segment_still_has()
 
 /// Runs SQL on the database of a running worker.
 async fn run_sql(folder: &tempfile::TempDir, sql: &'static str) {
-    let file = folder.path().join("db").join(store::DATABASE_FILE);
-    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(file);
-    let mut connection = sqlx::ConnectOptions::connect(&options).await.unwrap();
-    let result = sqlx::raw_sql(sql).execute(&mut connection).await.unwrap();
-    assert_eq!(result.rows_affected(), 1);
+    assert_eq!(
+        Database::open(folder.path().join("db")).execute(sql).await,
+        1
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,38 +7,37 @@
 use std::fs::File;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use minca_record::content_id::ContentId;
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileId};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension};
 use rustix::process::{Flock, FlockType, fcntl_getlk};
-use sqlx::SqlitePool;
-use sqlx::sqlite::{SqliteConnectOptions, SqliteLockingMode, SqlitePoolOptions};
+use tokio::sync::{Mutex, mpsc};
 
 const DATABASE_FILE: &str = "host.sqlite";
 
 /// Rows per query.
 const PAGE_SIZE: i64 = 256;
 
-/// SQLite's error code for a file that is not a database.
-const NOT_A_DATABASE: &str = "26";
-
 const TABLES: &str = "SELECT count(*) FROM sqlite_schema
     WHERE type = 'table' AND name IN ('stores', 'entries', 'versions')";
 
-/// A page of the entries of the store `$1`, whose keys are after `$2` and match the pattern `$3`.
+/// A page of the entries of the store `?1`, whose keys are after `?2` and match the pattern `?3`.
 const ENTRIES: &str = "SELECT key, value FROM entries
-    WHERE store = (SELECT id FROM stores WHERE path = $1) AND key > $2 AND key < $5 AND key GLOB $3
-    ORDER BY key LIMIT $4";
+    WHERE store = (SELECT id FROM stores WHERE path = ?1) AND key > ?2 AND key < ?5 AND key GLOB ?3
+    ORDER BY key LIMIT ?4";
 
 const ENTRY: &str = "SELECT value FROM entries
-    WHERE store = (SELECT id FROM stores WHERE path = $1) AND key = $2";
+    WHERE store = (SELECT id FROM stores WHERE path = ?1) AND key = ?2";
 
 /// A space's versions in the order of their arrival, so that few wait for a later one. Only the row
 /// ids are sorted. SQLite would drop the subquery's order if it had no limit.
 const VERSIONS: &str = "SELECT v.body FROM (
-        SELECT rowid AS number FROM versions WHERE store = (SELECT id FROM stores WHERE path = $1)
+        SELECT rowid AS number FROM versions WHERE store = (SELECT id FROM stores WHERE path = ?1)
         ORDER BY rowid LIMIT -1
     ) AS ordered CROSS JOIN versions v ON v.rowid = ordered.number";
 
@@ -77,11 +76,10 @@ pub enum ReferenceError {
     Outdated,
 }
 
-impl From<sqlx::Error> for ReferenceError {
-    fn from(error: sqlx::Error) -> ReferenceError {
-        let code = error.as_database_error().and_then(|error| error.code());
-        match code.as_deref() {
-            Some(NOT_A_DATABASE) => ReferenceError::NotADatabase,
+impl From<rusqlite::Error> for ReferenceError {
+    fn from(error: rusqlite::Error) -> ReferenceError {
+        match error.sqlite_error_code() {
+            Some(ErrorCode::NotADatabase) => ReferenceError::NotADatabase,
             _ => ReferenceError::Damaged(error.to_string()),
         }
     }
@@ -92,8 +90,8 @@ type Result<T> = std::result::Result<T, ReferenceError>;
 /// The database of a stopped reference host.
 #[derive(Debug)]
 pub struct ReferenceDatabase {
-    /// One connection, which a stream of versions occupies until it ends.
-    pool: SqlitePool,
+    /// A stream of versions occupies it until it ends.
+    connection: Arc<Mutex<Connection>>,
 }
 
 impl ReferenceDatabase {
@@ -112,27 +110,35 @@ impl ReferenceDatabase {
         };
         // An exclusive connection without locks indexes the log in memory, so it needs no writable
         // folder. An immutable one ignores the log, and so creates none.
-        let options = SqliteConnectOptions::new()
-            .filename(path)
-            .read_only(true)
-            .vfs("unix-none")
-            .locking_mode(SqliteLockingMode::Exclusive)
-            .immutable(!has_log)
-            .row_buffer_size(16);
-        let pool = SqlitePoolOptions::new()
-            .max_connections(1)
-            .connect_with(options)
-            .await?;
+        let path = utf8_percent_encode(&path.to_string_lossy(), NON_ALPHANUMERIC).to_string();
+        let uri = format!("file:{path}?vfs=unix-none&immutable={}", u8::from(!has_log));
+        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_URI;
+        let connection = Arc::new(Mutex::new(Connection::open_with_flags(uri, flags)?));
+        let database = ReferenceDatabase { connection };
 
-        let tables: i64 = sqlx::query_scalar(TABLES).fetch_one(&pool).await?;
-        if tables < 3 {
-            return Err(ReferenceError::NoHostData);
-        }
-        let check = sqlx::query_scalar::<_, String>("PRAGMA quick_check(1)");
-        match check.fetch_one(&pool).await? {
-            verdict if verdict == "ok" => Ok(ReferenceDatabase { pool }),
-            fault => Err(ReferenceError::Damaged(fault.replace('\n', " "))),
-        }
+        let check = database.call(|connection| {
+            connection.pragma_update(None, "locking_mode", "EXCLUSIVE")?;
+            if connection.query_one(TABLES, (), |row| row.get::<_, i64>(0))? < 3 {
+                return Err(ReferenceError::NoHostData);
+            }
+            match connection
+                .query_row("PRAGMA quick_check(1)", (), |row| row.get::<_, String>(0))?
+            {
+                verdict if verdict == "ok" => Ok(()),
+                fault => Err(ReferenceError::Damaged(fault.replace('\n', " "))),
+            }
+        });
+        check.await?;
+        Ok(database)
+    }
+
+    async fn call<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Connection) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let connection = Arc::clone(&self.connection).lock_owned().await;
+        let result = tokio::task::spawn_blocking(move || work(&connection)).await;
+        result.map_err(io::Error::from)?
     }
 
     /// Returns the entries of `store` whose keys start with `prefix` and end with `suffix`, with the
@@ -144,36 +150,54 @@ impl ReferenceDatabase {
         suffix: &'static str,
     ) -> BoxStream<'_, Result<(String, Vec<u8>)>> {
         let next_page = move |after: String| {
-            let query = sqlx::query_as::<_, (String, Vec<u8>)>(ENTRIES)
-                .bind(store.clone())
-                .bind(after)
-                .bind(format!("{prefix}*{suffix}"))
-                .bind(PAGE_SIZE)
-                .bind(format!("{prefix}{}", char::MAX));
+            let end = format!("{prefix}{}", char::MAX);
+            let params = (
+                store.clone(),
+                after,
+                format!("{prefix}*{suffix}"),
+                PAGE_SIZE,
+                end,
+            );
+            let page = self.call(move |connection| {
+                let mut select = connection.prepare_cached(ENTRIES)?;
+                let rows = select.query_map(params, |row| Ok((row.get(0)?, bytes(row, 1)?)))?;
+                Ok(rows.collect::<rusqlite::Result<Vec<(String, _)>>>()?)
+            });
             async move {
-                let page = query.fetch_all(&self.pool).await?;
+                let page = page.await?;
                 let last = page.last().map(|(key, _)| key.clone());
                 let named = page.into_iter().filter_map(move |(key, value)| {
                     let name = key.strip_prefix(prefix)?.strip_suffix(suffix)?;
                     Some(Ok((name.to_owned(), value)))
                 });
-                Ok::<_, ReferenceError>(last.map(|last| (futures::stream::iter(named), last)))
+                Ok::<_, ReferenceError>(last.map(|last| (stream::iter(named), last)))
             }
         };
-        let pages = futures::stream::try_unfold(prefix.to_owned(), next_page);
+        let pages = stream::try_unfold(prefix.to_owned(), next_page);
         pages.try_flatten().boxed()
     }
 
     /// Returns the number of spaces that have a version.
     pub(super) async fn count_spaces(&self) -> Result<u64> {
-        let query = sqlx::query_scalar(SPACE_COUNT);
-        Ok(query.fetch_one(&self.pool).await?)
+        self.call(|connection| Ok(connection.query_one(SPACE_COUNT, (), |row| row.get(0))?))
+            .await
     }
 
     /// Returns the JSON of each version of `space`.
     pub(super) fn versions(&self, space: &ContentId) -> BoxStream<'_, Result<Vec<u8>>> {
-        let query = sqlx::query_scalar(VERSIONS).bind(store_of(space));
-        query.fetch(&self.pool).err_into().boxed()
+        let store = store_of(space);
+        let (sender, mut receiver) = mpsc::channel(16);
+        let reading = self.call(move |connection| {
+            let mut select = connection.prepare_cached(VERSIONS)?;
+            let mut rows = select.query([store])?;
+            while let Some(row) = rows.next()?
+                && sender.blocking_send(bytes(row, 0)?).is_ok()
+            {}
+            Ok(())
+        });
+        let versions = stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok);
+        let failure = stream::once(reading).filter_map(async |result| result.err().map(Err));
+        stream::select(versions, failure).boxed()
     }
 
     /// Returns the id and the unchecked chunk list of each file of `space`.
@@ -205,13 +229,22 @@ impl ReferenceDatabase {
         file: &FileId,
         index: u64,
     ) -> Result<Vec<u8>> {
-        let query = sqlx::query_scalar(ENTRY)
-            .bind(store_of(space))
-            .bind(format!("f/{file}/{index}"));
-        Ok(query.fetch_optional(&self.pool).await?.unwrap_or_default())
+        let params = (store_of(space), format!("f/{file}/{index}"));
+        self.call(move |connection| {
+            let found = connection
+                .prepare_cached(ENTRY)?
+                .query_row(params, |row| bytes(row, 0));
+            Ok(found.optional()?.unwrap_or_default())
+        })
+        .await
     }
 }
 
 fn store_of(space: &ContentId) -> String {
     format!("spaces/{space}")
+}
+
+/// A column of text or bytes.
+fn bytes(row: &rusqlite::Row<'_>, index: usize) -> rusqlite::Result<Vec<u8>> {
+    Ok(row.get_ref(index)?.as_bytes()?.to_vec())
 }

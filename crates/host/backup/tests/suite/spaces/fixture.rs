@@ -17,12 +17,11 @@ use minca_record::did::Did;
 use minca_record::hex;
 use minca_record::segment::segment_versions;
 use rows::{Batch, RecordRow, VersionRow};
-use sqlx::sqlite::SqliteConnectOptions;
-use sqlx::{AssertSqlSafe, ConnectOptions};
 use store::{
     AcquireOutcome, DeletionPermit, Holder, HostedSpace, Lease, NewSpace, SegmentKey, SegmentRow,
     SpaceBatch, Store, StoreError,
 };
+use testkit::sqlite::Database;
 
 use super::faults::{FaultInjector, FaultMiddleware, FaultyBackend};
 use crate::support::{in_folder, on_garage, on_server};
@@ -225,14 +224,9 @@ impl Host {
     }
 
     pub(crate) async fn execute(&self, statement: &str) {
-        let file = self.folder.path().join("data/holdfast.sqlite");
-        let mut connection = SqliteConnectOptions::new()
-            .filename(file)
-            .connect()
-            .await
-            .unwrap();
-        let query = sqlx::query(AssertSqlSafe(statement.to_owned()));
-        query.execute(&mut connection).await.unwrap();
+        Database::open(self.folder.path().join("data"))
+            .execute(statement)
+            .await;
     }
 
     /// Starts hosting the space again.

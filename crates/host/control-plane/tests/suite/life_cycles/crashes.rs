@@ -12,8 +12,8 @@ use minca_hosting::billing::{Event, Money};
 use minca_hosting::subscription::SubscriptionId;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use sqlx::SqliteConnection;
 use store::{Middleware, Next, Operation, StoreError, StoreResult};
+use testkit::sqlite::Database;
 use testkit::stripe_server::SECRET_KEY;
 
 use super::approval::{allow_paying, turn_on_approval};
@@ -29,13 +29,12 @@ use super::world::{DAY, HOUR, MB, START, World, checkout_on, free_tier, now, pri
 struct WriteLog {
     count: AtomicUsize,
     /// A separate connection, and the `data_version` that it last saw.
-    observer: tokio::sync::Mutex<(SqliteConnection, i64)>,
+    observer: tokio::sync::Mutex<(Database, i64)>,
     writes: Arc<Mutex<Vec<usize>>>,
 }
 
-async fn data_version(connection: &mut SqliteConnection) -> i64 {
-    let query = sqlx::query_scalar("PRAGMA data_version");
-    query.fetch_one(connection).await.unwrap()
+async fn data_version(connection: &Database) -> i64 {
+    connection.value("PRAGMA data_version").await
 }
 
 #[async_trait]
@@ -92,8 +91,8 @@ async fn crash_at_each_write<T>(
     };
 
     let (world, state) = Box::pin(prepare()).await;
-    let mut connection = world.connect().await;
-    let version = data_version(&mut connection).await;
+    let connection = world.connect();
+    let version = data_version(&connection).await;
     let writes = Arc::default();
     let log = WriteLog {
         count: AtomicUsize::new(0),

@@ -36,13 +36,13 @@ use minca_record::content_id::ContentId;
 use object_store::memory::InMemory;
 use object_store::{ObjectStore, ObjectStoreExt};
 use serde_json::Value;
-use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
 use store::{
     BackedUpSpace, ChangedPass, Deletion, Holder, Lease, Middleware, Milestone, NewSpace,
     PassTarget, Shard, Store, UserAction, UserEvent, check_clock,
 };
 use tempfile::TempDir;
 use testkit::flaky_bucket::FlakyBucket;
+use testkit::sqlite;
 use testkit::stripe_server::{SECRET_KEY, StripeServer, WEBHOOK_PATH, WEBHOOK_SECRET, signature};
 use tower::ServiceExt;
 
@@ -106,7 +106,7 @@ pub(super) fn free_tier() -> Policy {
 
 struct Database {
     store: Arc<Store>,
-    sql: SqliteConnection,
+    sql: sqlite::Database,
     /// The worker's lease.
     lease: Lease,
     folder: TempDir,
@@ -166,16 +166,10 @@ impl Database {
         Database {
             lease: acquire_shard(&store).await,
             store: Arc::new(store),
-            sql: connect(&folder).await,
+            sql: sqlite::Database::open(&folder),
             folder,
         }
     }
-}
-
-async fn connect(folder: &TempDir) -> SqliteConnection {
-    let path = folder.path().join(store::DATABASE_FILE);
-    let url = format!("sqlite://{}", path.display());
-    SqliteConnection::connect(&url).await.unwrap()
 }
 
 async fn acquire_shard(store: &Store) -> Lease {
@@ -360,13 +354,12 @@ impl World {
     }
 
     /// Opens a further connection to the database.
-    pub(super) async fn connect(&self) -> SqliteConnection {
-        connect(&self.database.folder).await
+    pub(super) fn connect(&self) -> sqlite::Database {
+        sqlite::Database::open(&self.database.folder)
     }
 
     pub(super) async fn execute(&mut self, sql: &str) {
-        let statement = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
-        statement.execute(&mut self.database.sql).await.unwrap();
+        self.database.sql.execute(sql).await;
     }
 
     /// Serves the public routes and the console on loopback, and returns the origin.

@@ -55,7 +55,7 @@ pub(super) async fn add_spaces(port: &AdminPort, sizes: &[i64]) {
         .acquire_leases(Holder([7; 16]), &shards, HOUR)
         .await
         .unwrap();
-    let mut database = port.database().await;
+    let database = port.database();
     for size in sizes {
         let target = PassTarget {
             space: new_space(&size.to_string()),
@@ -74,9 +74,10 @@ pub(super) async fn add_spaces(port: &AdminPort, sizes: &[i64]) {
             .await
             .unwrap();
         // Storing real gigabytes would take too long.
-        let resize = sqlx::query("UPDATE spaces SET file_bytes = ? WHERE id = ?");
-        let resize = resize.bind(size).bind(target.space.space.digest().to_vec());
-        resize.execute(&mut database).await.unwrap();
+        let resize = "UPDATE spaces SET file_bytes = ? WHERE id = ?";
+        database
+            .change(resize, (*size, *target.space.space.digest()))
+            .await;
     }
     store.release_leases(&leases).await.unwrap();
 }

@@ -8,12 +8,11 @@ use minca_hosting::policy::Policy;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use serde_json::json;
-use sqlx::Connection;
-use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use store::{
     BucketHealth, DecisionContent, Holder, ProcessReport, RecipientLimits, Shard, SuspensionTarget,
     WorkerInfo, WorkerLoad,
 };
+use testkit::sqlite::Database;
 
 use super::browser::add_spaces;
 use super::{AdminPort, HOSTILE, Reply, TOKEN, did, new_space, priced, with_free_tier};
@@ -25,18 +24,13 @@ const ESCAPED: &str = "&#60;script&#62;";
 
 impl AdminPort {
     /// Connects to the host's database, for states that only a worker could bring about.
-    pub(super) async fn database(&self) -> SqliteConnection {
-        let data = self.host.folder.path().join("data");
-        let options = SqliteConnectOptions::new().filename(data.join(store::DATABASE_FILE));
-        SqliteConnection::connect_with(&options).await.unwrap()
+    pub(super) fn database(&self) -> Database {
+        Database::open(self.host.folder.path().join("data"))
     }
 
     /// Runs `sql`, whose parameter is the id of `space`.
     pub(super) async fn change_space(&self, sql: &'static str, space: &ContentId) {
-        let mut database = self.database().await;
-        let query = sqlx::query(sql).bind(space.digest().to_vec());
-        let result = query.execute(&mut database).await.unwrap();
-        assert_eq!(result.rows_affected(), 1);
+        assert_eq!(self.database().change(sql, [*space.digest()]).await, 1);
     }
 
     /// Registers [`WORKER`] as the leader and the healthy owner of all shards.

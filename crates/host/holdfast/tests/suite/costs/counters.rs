@@ -106,12 +106,11 @@ fn sleep_briefly() {
     std::thread::sleep(Duration::from_micros(200));
 }
 
-/// Counts statements and rows from the event that sqlx logs for each statement. Building the event
-/// adds a few allocations per statement.
+/// Counts statements and rows from the event that the store logs for each call to SQLite.
 pub fn count_statements() {
     let subscriber = tracing_subscriber::registry()
         .with(StatementCounter)
-        .with(Targets::new().with_target("sqlx::query", Level::TRACE));
+        .with(Targets::new().with_target("store::sqlite", Level::TRACE));
     tracing::subscriber::set_global_default(subscriber).unwrap();
 }
 
@@ -128,7 +127,7 @@ struct RowCounter;
 
 impl tracing::field::Visit for RowCounter {
     fn record_u64(&mut self, field: &Field, value: u64) {
-        if matches!(field.name(), "rows_returned" | "rows_affected") {
+        if field.name() == "rows" {
             ROWS.fetch_add(value, SeqCst);
         }
     }

@@ -19,6 +19,7 @@ use std::ops::Range;
 
 use minca_record::content_id::ContentId;
 use rows::Batch;
+use tracing::Instrument;
 
 use super::Store;
 use super::backend::{Fence, LockPolicy, LockedSpace, LockedSpaces, TransactionKind, WriteError};
@@ -35,15 +36,22 @@ type BatchResult = Result<(), BatchError>;
 /// times the size of a statement's input.
 const STATEMENT_BYTES: u64 = 32 * 1_024 * 1_024;
 
-/// What follows a wave in its transaction.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Next {
-    Statement,
-    Commit,
-}
-
 /// Implements [`Store::commit`](crate::Store::commit) and `try_commit`.
 pub(super) async fn commit(
+    store: &Store,
+    leases: &[Lease],
+    batches: &[SpaceBatch],
+    lock_policy: LockPolicy,
+) -> StoreResult<Vec<BatchResult>> {
+    let (own, leases, batches) = (store.clone(), leases.to_vec(), batches.to_vec());
+    let commit = async move { write_group(&own, &leases, &batches, lock_policy).await };
+    store
+        .backend
+        .drive(Box::pin(commit.in_current_span()))
+        .await
+}
+
+async fn write_group(
     store: &Store,
     leases: &[Lease],
     batches: &[SpaceBatch],
@@ -68,12 +76,7 @@ pub(super) async fn commit(
     let (mut tx, mut locked) = begin(store, fence).await?;
     let mut results = Vec::with_capacity(batches.len());
     for wave in waves(batches) {
-        let next = if wave.end == batches.len() {
-            Next::Commit
-        } else {
-            Next::Statement
-        };
-        match write_wave(&mut tx, fence, &mut locked, &batches[wave], next).await {
+        match write_wave(&mut tx, fence, &mut locked, &batches[wave]).await {
             Ok(wave_results) => results.extend(wave_results),
             Err(WriteError::Rejected(_)) => {
                 tx.roll_back().await?;
@@ -90,7 +93,7 @@ async fn begin<'a>(
     store: &'a Store,
     fence: Fence<'_>,
 ) -> StoreResult<(Transaction<'a>, LockedSpaces)> {
-    let mut tx = Transaction::begin(store, TransactionKind::Commit, Some(fence)).await?;
+    let mut tx = Transaction::begin(store, TransactionKind::Plain, Some(fence)).await?;
     let locked = tx.fenced_spaces(fence.spaces).await?;
     Ok((tx, locked))
 }
@@ -106,7 +109,7 @@ async fn commit_with_savepoints(
         let before = locked.get(&batch.space).cloned();
         tx.execute("SAVEPOINT one", &[]).await?;
         let wave = std::slice::from_ref(batch);
-        match write_wave(&mut tx, fence, &mut locked, wave, Next::Statement).await {
+        match write_wave(&mut tx, fence, &mut locked, wave).await {
             Ok(wave_results) => results.extend(wave_results),
             Err(WriteError::Rejected(reason)) => {
                 tx.execute("ROLLBACK TO SAVEPOINT one", &[]).await?;
@@ -139,7 +142,7 @@ pub(super) async fn write_batch(
     };
     let mut locked = tx.fenced_spaces(fence.spaces).await?;
     let wave = [SpaceBatch::new(space, batch)];
-    let rejection = match write_wave(tx, fence, &mut locked, &wave, Next::Statement).await {
+    let rejection = match write_wave(tx, fence, &mut locked, &wave).await {
         Ok(results) => results.into_iter().find_map(Result::err),
         Err(WriteError::Rejected(reason)) => Some(batch::conflict(reason)),
         Err(WriteError::Store(error)) => return Err(error),
@@ -179,7 +182,6 @@ async fn write_wave(
     fence: Fence<'_>,
     locked: &mut LockedSpaces,
     batches: &[SpaceBatch],
-    next: Next,
 ) -> Result<Vec<BatchResult>, WriteError> {
     let mut results = column(batches, |entry| {
         check(fence, locked.get(&entry.space), entry)
@@ -212,15 +214,8 @@ async fn write_wave(
         }
     }
     writes.runs.resolve(tx).await?;
-    let follow_ups = writes.follow_up_statements();
-    let has_follow_ups = follow_ups.iter().any(|statement| statement.len > 0)
-        || !writes.changed_carry_spaces.is_empty();
-    if next == Next::Commit && !has_follow_ups {
-        tx.write_last_lists(&writes.statements()).await?;
-    } else {
-        tx.write_lists(&writes.statements()).await?;
-    }
-    tx.write_lists(&follow_ups).await?;
+    tx.write_lists(&writes.statements()).await?;
+    tx.write_lists(&writes.follow_up_statements()).await?;
     for carry_space in &writes.changed_carry_spaces {
         queue_all(tx, &[*carry_space]).await?;
     }

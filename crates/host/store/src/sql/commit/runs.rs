@@ -51,7 +51,7 @@ const CONTAINING_RUNS: &str = "SELECT r.space, r.collection, r.first, r.items, r
          WHERE a.space = r.space AND a.collection = r.collection AND a.first > r.first
          ORDER BY a.first LIMIT 1)
     FROM (
-        SELECT DISTINCT requested.space, requested.collection, coalesce(
+        SELECT /*postgres*/ DISTINCT /*end*/ requested.space, requested.collection, coalesce(
             (SELECT b.first FROM runs b
              WHERE b.space = requested.space AND b.collection = requested.collection
                  AND b.first <= requested.item

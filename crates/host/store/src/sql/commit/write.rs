@@ -98,7 +98,8 @@ impl Writes<'_> {
     /// Returns the statements that can run together, because none reads a row that another writes.
     /// A table is written after the tables that it refers to.
     pub(super) fn statements(&self) -> Vec<ListStatement<'_>> {
-        let mut statements = Vec::from(self.numbering_statements());
+        let mut statements = Vec::with_capacity(32);
+        statements.extend(self.numbering_statements());
         statements.extend(self.runs.statements());
         statements.extend(self.version_statements());
         statements.extend(self.files.statements());

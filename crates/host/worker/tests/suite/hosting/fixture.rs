@@ -16,9 +16,8 @@ use minca_record::derive::SpaceKey;
 use minca_record::did::Did;
 use minca_record::json::Object;
 use minca_record::signing::SigningKey;
-use sqlx::sqlite::SqliteConnectOptions;
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection};
 use store::{Holder, NewSpace, Store, StoreMetrics, SubscriptionChange, WriteOutcome};
+use testkit::sqlite::Database;
 use tokio::time::timeout;
 use worker::{Hosting, Stores, WorkerConfig};
 
@@ -246,12 +245,9 @@ impl Fixture {
     }
 
     pub(crate) async fn change_schema(&self, statement: String) {
-        let file = self.host.folder.path().join("db/holdfast.sqlite");
-        let options = SqliteConnectOptions::new().filename(file);
-        let mut connection = options.connect().await.unwrap();
-        let query = sqlx::query(AssertSqlSafe(statement));
-        query.execute(&mut connection).await.unwrap();
-        connection.close().await.unwrap();
+        Database::open(self.host.folder.path().join("db"))
+            .execute(statement)
+            .await;
     }
 
     pub(crate) async fn is_hosted(&self, space: &Constitution) -> bool {

@@ -413,13 +413,9 @@ async fn a_deliberate_deletion_removes_damaged_and_quarantined_copies() {
 
     flip_bit(&world.document());
     world.delete_space().await;
-    let mut database = world::connect(&root).await;
-    let rows = sqlx::query_scalar::<_, i64>;
+    let database = world::connect(&root);
     eventually_eq!(
-        rows("SELECT count(*) FROM spaces")
-            .fetch_one(&mut database)
-            .await
-            .unwrap(),
+        database.value::<i64>("SELECT count(*) FROM spaces").await,
         0
     );
     assert_eq!(

@@ -51,11 +51,7 @@ struct Model {
 async fn intact_rows(world: &World) -> BTreeSet<ContentId> {
     let sql = "SELECT v.id FROM versions v JOIN spaces s USING (space)
         WHERE s.deleting_since IS NULL AND length(v.envelope) > 1";
-    let mut database = connect(world.root()).await;
-    let ids: Vec<Vec<u8>> = sqlx::query_scalar(sql)
-        .fetch_all(&mut database)
-        .await
-        .unwrap();
+    let ids: Vec<Vec<u8>> = connect(world.root()).column(sql).await;
     ids.into_iter()
         .map(|id| ContentId::from_digest(id.try_into().unwrap()))
         .collect()

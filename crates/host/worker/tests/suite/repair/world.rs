@@ -14,12 +14,11 @@ use minca_record::files::CHUNK_SIZE;
 use minca_record::json::Object;
 use minca_record::segment::SegmentName;
 use minca_sync::message::{Message, PartSelection, RequestId, write_want_file};
-use sqlx::sqlite::SqliteConnectOptions;
-use sqlx::{AssertSqlSafe, ConnectOptions, SqliteConnection};
 use store::NewSpace;
 use testkit::eventually;
 use testkit::flaky_bucket::FlakyBucket;
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
+use testkit::sqlite::Database;
 use worker::WorkerConfig;
 
 use crate::support::file_source::{FileSource, named_file, version_with_files};
@@ -276,18 +275,12 @@ impl World {
     }
 }
 
-pub async fn connect(root: &Path) -> SqliteConnection {
-    let options = SqliteConnectOptions::new().filename(root.join("db").join(store::DATABASE_FILE));
-    let options = options
-        .foreign_keys(false)
-        .busy_timeout(testkit::poll::TIMEOUT);
-    options.connect().await.unwrap()
+pub fn connect(root: &Path) -> Database {
+    Database::open_unchecked(root.join("db"))
 }
 
 pub async fn run_sql(root: &Path, sql: &str) {
-    let mut connection = connect(root).await;
-    let statements = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
-    statements.execute(&mut connection).await.unwrap();
+    connect(root).execute(sql).await;
 }
 
 /// The bucket's segments, in the order in which one store writer wrote them.

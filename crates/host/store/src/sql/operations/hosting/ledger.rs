@@ -313,28 +313,26 @@ pub(super) async fn restore_dates(
 impl Store {
     /// Makes the dates by which lists and totals select a subscription include those of its pool.
     /// A ledger entry resets them to the balance's, and requests the review that calls this.
-    pub fn copy_pool_dates<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, ()> {
-        let op = Operation::new("copy_pool_dates", "maintenance");
-        self.run(op, async move {
-            let mut tx = self.begin_hosting().await?;
-            let sql = "SELECT depleted_at, lapses_at FROM subscriptions WHERE id = $1 FOR UPDATE";
-            let stored: Option<(u64, u64)> = tx.fetch_optional(sql, &[id]).await?;
-            if let Some(found) = tx
-                .fetch_optional::<Subscription>(subscriptions::BY_ID, &[id])
-                .await?
-            {
-                let balance = found.ledger.balance();
-                let mut dates = (balance.depleted_at(), balance.lapses_at());
-                if let Some(pool) = found.lifecycle.pool {
-                    dates = (dates.0.max(pool.paid_until), dates.1.max(pool.lapses_at));
-                }
-                let as_stored = |at: u64| at.min(i64::MAX.cast_unsigned());
-                if stored != Some((as_stored(dates.0), as_stored(dates.1))) {
-                    tx.execute(SET_DATES, &[id, &dates.0, &dates.1]).await?;
-                }
+    #[operation("maintenance")]
+    pub async fn copy_pool_dates(&self, id: &SubscriptionId) -> StoreResult<()> {
+        let mut tx = self.begin_hosting().await?;
+        let sql = "SELECT depleted_at, lapses_at FROM subscriptions WHERE id = $1 FOR UPDATE";
+        let stored: Option<(u64, u64)> = tx.fetch_optional(sql, &[id]).await?;
+        if let Some(found) = tx
+            .fetch_optional::<Subscription>(subscriptions::BY_ID, &[id])
+            .await?
+        {
+            let balance = found.ledger.balance();
+            let mut dates = (balance.depleted_at(), balance.lapses_at());
+            if let Some(pool) = found.lifecycle.pool {
+                dates = (dates.0.max(pool.paid_until), dates.1.max(pool.lapses_at));
             }
-            tx.commit().await
-        })
+            let as_stored = |at: u64| at.min(i64::MAX.cast_unsigned());
+            if stored != Some((as_stored(dates.0), as_stored(dates.1))) {
+                tx.execute(SET_DATES, &[id, &dates.0, &dates.1]).await?;
+            }
+        }
+        tx.commit().await
     }
 }
 
