@@ -17,7 +17,7 @@ use minca_hosting::subscription::{State, Subscription, SubscriptionId};
 use serde::{Deserialize, Serialize};
 use store::{
     Control, Deletion, DeletionPermit, Purpose, Store, StoreError, SubscriptionChange, Topic,
-    WriteOutcome, check_clock,
+    Usage, WriteOutcome, check_clock,
 };
 use utoipa::ToSchema;
 
@@ -286,6 +286,9 @@ impl Sweep<'_> {
         let has_ended = due
             .iter()
             .any(|notice| ending.is_some_and(|at| notice.covers(at)));
+        if has_ended && (self.waits_for_pool(subscription, usage, pending, clocks)).await? {
+            return Ok(());
+        }
         let is_idle = due.iter().any(|notice| notice.cause == Cause::Idle);
         let is_lapsed = subscription.state(&self.policy.get(), clocks.passed()) == State::Lapsed;
         let is_expired = reviewed.expires_at.is_some_and(|at| at <= clocks.passed());
@@ -329,6 +332,41 @@ impl Sweep<'_> {
         }
 
         Ok(())
+    }
+
+    /// Whether a payment to another member of the lapsed subscription's pool can still bring both
+    /// back. An app that held the key of a deleted member would then close their carry space.
+    async fn waits_for_pool(
+        &self,
+        subscription: &Subscription,
+        usage: &Usage,
+        pending: &PendingPayments,
+        clocks: Clocks,
+    ) -> Result<bool, StoreError> {
+        let lapse = |member: &Subscription| {
+            let ending = member.lifecycle.ending();
+            ending.filter(|ending| ending.cause == Cause::Lapsed)
+        };
+        let (Some(carry), Some(_)) = (&subscription.carry, lapse(subscription)) else {
+            return Ok(false);
+        };
+
+        let is_kept = |other: &Subscription| {
+            let mut retention = other.lifecycle.retention.clone();
+            let attempt = |notice: &Notice| {
+                let attempt = pending.attempt(&other.id, usage, notice);
+                attempt.max(other.payment_attempt(notice, clocks.now))
+            };
+            let unread_since = |notice: &Notice| pending.unread_since(&other.id, usage, notice);
+            let notice = lapse(other).and_then(|ending| retention.notice_for(ending));
+            notice.is_some_and(|notice| {
+                notice.due_at() > clocks.passed()
+                    || retention.waits_for_chain(unread_since, clocks)
+                    || retention.wait_for_payment(attempt, clocks)
+            })
+        };
+        let members = self.store.subscriptions_for(&carry.space).await?;
+        Ok((members.iter()).any(|other| other.id != subscription.id && is_kept(other)))
     }
 
     /// Deletes a subscription. Returns `false`, without deleting it, if it has changed since it was

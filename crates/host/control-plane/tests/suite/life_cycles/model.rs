@@ -301,13 +301,15 @@ impl Simulation {
             return;
         };
         let mut are_served = Vec::new();
+        let mut endings = Vec::new();
         for user in [&life.user, second] {
             let found = self.world.store().subscription(&user.id()).await.unwrap();
+            endings.push(found.as_ref().map(|found| found.lifecycle.ending()));
             are_served.push(found.is_some_and(|found| found.is_served()));
         }
         assert!(
             are_served != [true, false],
-            "the second key has ended: seed {}, day {}, after {:?}",
+            "the second key has ended: {endings:?}, seed {}, day {}, after {:?}",
             self.seed,
             day(now()),
             life.history

@@ -36,7 +36,8 @@ async fn balances_pay_in_turn_and_the_empty_one_neither_lapses_nor_is_warned() {
             assert_eq!(status["state"], "active", "day {until}: {status}");
             assert!(status["carrying"] == true && status["notices"].is_null());
             let paid_until = day(status["paidUntil"].as_u64().unwrap());
-            assert!((179..=180).contains(&paid_until), "{paid_until}");
+            // The first balance overdraws until the next review, which is a day late here.
+            assert!((179..=181).contains(&paid_until), "{paid_until}");
         }
     }
     assert!(first.mails(&world).is_empty());
@@ -71,6 +72,26 @@ async fn a_key_without_money_is_hosted_until_the_payer_leaves_and_again_when_it_
     world.run_jobs().await;
     assert!(world.is_hosted(first.space).await);
     assert_eq!(first.status(&world).await["state"], "active");
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn no_lapsed_member_is_deleted_while_a_payment_to_another_is_under_way() {
+    let mut world = World::start(priced()).await;
+    let first = User::customer(&mut world, 5).await;
+    let second = first.with_new_key(1);
+    assert_eq!(second.attach(&world).await, 200);
+    world.run_until(88).await;
+    let checkout = first.checkout(&world, 50, false).await.unwrap();
+    let debit = world.stripe.start_debit(&checkout);
+    world.deliver(&debit.events).await;
+
+    world.run_until(97).await;
+    let status = second.status(&world).await;
+    assert!(status["state"] == "lapsed" && status["carrying"] == true);
+    world.deliver(&world.stripe.settle(&debit).events).await;
+    world.run_jobs().await;
+    assert_eq!(second.status(&world).await["state"], "active");
 }
 
 #[tokio::test]
