@@ -61,8 +61,8 @@ impl Cashier {
         let settlement = is_owing
             .then(|| "This payment first settles any debt and any time offline.".to_owned());
 
-        // The subscriber may pass the checkout page on to another payer, so that page gives only
-        // the general prices.
+        // The subscriber may pass the checkout page on to another payer, so that page gives the
+        // prices, and neither the balance nor the size.
         let prices = PriceList::for_subscription(&policy, &payer.id)
             .map(|prices| prices.paragraph(request.amount));
         // Stripe renders a Markdown link, which a parenthesis in the address would end.

@@ -160,7 +160,7 @@ fn banner(host: &Host, config: &Config) -> String {
     if host.has_front() {
         text += &format!("{}\n", hosting_notice(config, host.address()));
         if config.hosting.enabled && config.hosting.is_private() {
-            text += "This host is private. Choose Copy ID in the app's account menu, run `holdfast admin allow ID`, and reload the app.\n";
+            text += "This host is private. Choose Copy ID in the account home's menu, run `holdfast admin allow ID`, and reload the home.\n";
         }
     }
 

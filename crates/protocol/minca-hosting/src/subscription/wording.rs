@@ -20,8 +20,9 @@ pub const ADMISSION: &str = "This host is private: it hosts nothing until its op
     your account, and a payment does not admit you.";
 
 /// How the user of an app gets onto a private host.
-pub const HOW_TO_ASK: &str = "To ask for admission, choose Copy ID in your app's account menu, and \
-    send that ID to the operator. Reload the app once you are admitted.";
+pub const HOW_TO_ASK: &str = "To ask for admission, open your account home, choose Copy ID in the \
+    menu under your name, and send that ID to the operator. Reload the home a minute after you are \
+    admitted.";
 
 /// What the pages of a host with inclusive prices say.
 pub const TAX_INCLUDED: &str = "Prices include any tax.";

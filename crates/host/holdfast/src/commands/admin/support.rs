@@ -82,7 +82,7 @@ pub(super) enum SupportCommand {
     Accounts(ConfigArgs),
     /// Admit an account to a host that is private, or will be
     Allow {
-        /// The account's DID, from Copy ID in the app's account menu, or the code that hub showed
+        /// The account's DID, from Copy ID in the account home's menu, or the code that hub showed
         #[arg(required_unless_present = "paying")]
         account: Option<String>,
         /// Admit every account that has paid and has data here, after a preview
