@@ -36,7 +36,8 @@ fn routing_accepts_encoded_and_literal_dids() {
         let path = format!("/host/subscriptions/{id}");
         assert_eq!(Call::parse("GET", &path), Err(RouteError::NotFound), "{id}");
     }
-    for path in ["/", "/host/bots", "/host/subscriptions"] {
+    assert_eq!(Call::parse("POST", "/host/bots"), Err(RouteError::NoBots));
+    for path in ["/", "/host/other", "/host/subscriptions"] {
         assert_eq!(Call::parse("GET", path), Err(RouteError::NotFound));
     }
     for suffix in ["/", "/carry/", "/carry/x", "/carry?x=1", "/Carry"] {
