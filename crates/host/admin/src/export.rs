@@ -183,10 +183,10 @@ impl Admin {
         let subscription = self.require_subscription(id).await?;
         let selection = self.select_spaces(&subscription).await?;
         let description = json!({
-        "details": self.details(id).await?,
-        "ledger": self.statement(id, None, usize::MAX).await?,
-        "reminder_addresses": self.service()?.addresses_of(id).await?,
-        "unreadable_spaces": selection.unreadable,
+            "details": self.details(id).await?,
+            "ledger": self.statement(id, None, usize::MAX).await?,
+            "reminder_addresses": self.service()?.addresses_of(id).await?,
+            "unreadable_spaces": selection.unreadable,
         });
         Ok((selection.readable.into_iter().collect(), vec![description]))
     }
