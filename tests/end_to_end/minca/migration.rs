@@ -237,7 +237,7 @@ impl Migration {
         // Only the database tells that the payments of $6 were counted.
         let mut listed = self.reconcile().await;
         let missed: Vec<_> = listed
-            .extract_if(.., |command| command.contains(" 3.00 "))
+            .extract_if(.., |command| command.contains(" 3 --key "))
             .collect();
         let uncertain = 2 * usize::from(self.route == Route::LateBucketFirst);
         assert_eq!((missed.len(), listed.len()), (2, uncertain), "{listed:?}");

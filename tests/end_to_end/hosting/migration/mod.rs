@@ -135,6 +135,22 @@ async fn a_reference_host_is_migrated_from_s3() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn files_that_the_bucket_lacks_are_counted_and_are_no_difference() {
+    let mut host = Box::pin(ReferenceHost::build(None)).await;
+    let config = host.kit.config();
+    std::fs::remove_dir_all(host.object("files")).unwrap();
+    assert_eq!(verify(&config, &[]).await.missing_files, 1);
+    let output = output_text(&run_holdfast(&config.data, &["restore"]).await);
+    assert!(output.contains("the bucket lacks 1 file"), "{output}");
+
+    host.kit.restart().await;
+    eventually!(verify(&config, &[]).await.has_passed());
+    let report = verify(&config, &[]).await;
+    assert_eq!((report.files, report.missing_files), (0, 1));
+    assert!(report.render(false).unwrap().contains("lacks 1 file"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_never_serves_an_incomplete_migration() {
     let mut host = Box::pin(ReferenceHost::build(None)).await;
     let config = host.kit.config();

@@ -10,6 +10,8 @@ use backup::{
     ReferenceError, Restore, RestoreError, RestoreProgress, parse_segment,
 };
 use futures::TryStreamExt;
+use minca_hosting::constants::PASSES;
+use minca_hosting::pass::pass_key;
 use minca_hosting::policy::Policy;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
@@ -155,21 +157,23 @@ fn public() -> ContentId {
     space("public").id()
 }
 
-/// A version in the public space. Only a worker checks its signature.
+/// A version in the public space. Only a worker would notice that it was changed after signing.
 fn note(record_key: &str, seq: u64, file: Option<&ChunkList>) -> Vec<u8> {
     let record = Record {
         space: public(),
-        collection: "app.note",
-        key: record_key,
+        collection: PASSES,
+        key: &pass_key(&public()),
         body: Some("text".into()),
         note: None,
     };
     let signed = record.sign(&key("account")).version.object().canonical();
     let mut version: Value = serde_json::from_slice(&signed).unwrap();
+    version["collection"] = json!("app.note");
+    version["key"] = json!(record_key);
     if seq > 0 {
         version["seq"] = json!(seq);
-        version["prev"] = version["id"].clone();
-        version["genesis"] = version["id"].clone();
+        version["prev"] = json!(dummy_id(3).to_string());
+        version["genesis"] = version["prev"].clone();
     }
     if let Some(list) = file {
         version["files"] = json!([{ "hash": list.id().to_string(), "size": list.size() }]);
