@@ -29,9 +29,11 @@ async function openCheckout() {
 try {
   await page.goto(`${origin}/console`);
   await logIn(token);
+  await page.getByRole('heading', { name: 'Overview' }).waitFor();
+  while (await page.getByText('being counted').isVisible()) await page.reload();
   await check('deletion-count', 'With a deletion date');
   await click('link', 'With a deletion date');
-  await check('deletion-list', 'owes $11.00');
+  await check('deletion-list', '$11.00 to resume');
   assert.deepEqual(await page.locator('tbody a').allTextContents(), [lapsed]);
 
   await page.goto(`${origin}/host/pay?space=${space}`);

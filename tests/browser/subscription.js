@@ -32,13 +32,13 @@ try {
   await click('link', 'Keep it');
   await click('link', 'Cancel this payment');
   await click('button', 'Cancel the payment');
-  await check('own-cancelled', 'There is no monthly payment');
+  await check('own-cancelled', 'The monthly payment is cancelled');
   await page.goBack();
   await page.getByText('There is no monthly payment').waitFor();
 
   await page.goto(`${origin}/console`);
   await logIn(token);
-  await page.getByText('With a deletion date').first().waitFor();
+  await page.getByRole('heading', { name: 'Overview' }).waitFor();
   await page.goto(`${origin}/console/subscriptions/${subscription}`);
   await check('addresses', address);
   await page.locator('form', { hasText: address }).getByRole('button').click();

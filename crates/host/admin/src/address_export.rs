@@ -60,8 +60,8 @@ async fn next_page(
 }
 
 /// Keeps a spreadsheet from reading typed text as a formula.
-fn as_text(text: &str) -> String {
-    let prefix = if text.starts_with(['=', '+', '-', '@']) {
+pub(super) fn as_text(text: &str) -> String {
+    let prefix = if text.trim_start().starts_with(['=', '+', '-', '@']) {
         "'"
     } else {
         ""

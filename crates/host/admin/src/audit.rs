@@ -87,25 +87,3 @@ pub(super) async fn list_audit_entries(
     let entries = admin.store.audit_entries(query.before, PAGE_SIZE).await?;
     Ok(Json(entries.into_iter().map(AuditView::from).collect()))
 }
-
-impl Admin {
-    /// Returns the last `limit` entries that started by `time` (seconds since 1970), newest first.
-    /// The entries' numbers follow their times, so a binary search finds them.
-    pub(super) async fn audit_entries_until(
-        &self,
-        time: u64,
-        limit: usize,
-    ) -> Result<Vec<AuditEntry>, AdminError> {
-        let newest = self.store.audit_entries(None, 1).await?;
-        let mut low = 0;
-        let mut high = newest.first().map_or(0, |entry| entry.number + 1);
-        while low < high {
-            let middle = low + (high - low) / 2;
-            match self.store.audit_entries(Some(middle + 1), 1).await?.first() {
-                Some(entry) if entry.call.at > time => high = middle,
-                _ => low = middle + 1,
-            }
-        }
-        Ok(self.store.audit_entries(Some(low), limit).await?)
-    }
-}

@@ -115,6 +115,9 @@ impl Admin {
         findings.extend(space_findings(&spaces));
         findings.extend(limit_findings(details));
         findings.extend(activity_finding(&spaces, (self.clock)()));
+        if let Some(cause) = standing.describe_obstacle(u64::date) {
+            findings = merge_findings(findings, &cause);
+        }
 
         if findings.is_empty() {
             let mut text =
@@ -388,6 +391,24 @@ fn space_state(
         keep_until: usage.keep_until.filter(|_| !references.is_hosted),
         active_at: facts.connected_at.max(facts.written_at),
     }
+}
+
+/// Merges the findings that state `cause` into the first of them, which states it once.
+fn merge_findings(findings: Vec<FindingView>, cause: &str) -> Vec<FindingView> {
+    let mut merged: Vec<FindingView> = Vec::new();
+    for finding in findings {
+        let first = merged.iter_mut().find(|first| first.text.contains(cause));
+        match first.zip(finding.text.split_once(cause)) {
+            Some((first, (before, after))) => {
+                first.severity = first.severity.min(finding.severity);
+                let parts = [first.text.as_str(), before.trim(), after.trim()];
+                let parts: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+                first.text = parts.join(" ");
+            }
+            None => merged.push(finding),
+        }
+    }
+    merged
 }
 
 /// Says why the subscription is not in service, is about to lapse, or has nothing to host.

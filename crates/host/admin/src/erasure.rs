@@ -22,6 +22,12 @@ use super::membership::Membership;
 const OUT_OF_DATE: &str =
     "the subscription has changed since the preview, so nothing was erased: read the preview again";
 
+const STRIPE_NOT_ASKED: &str = "The host could not ask Stripe, so it may not know of a monthly \
+    payment that has just started. The next reconciliation cancels that, and credits any debit.";
+
+/// Ends the confirmation of a preview with [`STRIPE_NOT_ASKED`], so that nobody erases unwarned.
+const NOT_ASKED_SUFFIX: &str = "-unasked";
+
 /// What the erasure of a subscription deletes and keeps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ErasureView {
@@ -87,7 +93,16 @@ pub(super) async fn erase(
     Json(request): Json<ErasureRequest>,
 ) -> Result<Json<ErasureView>, AdminError> {
     let (permit, plan, view) = admin.plan_erasure(&id).await?;
-    if request.confirmation != view.confirmation {
+    let confirmed = request.confirmation.as_str();
+    if confirmed != view.confirmation
+        && confirmed.strip_suffix(NOT_ASKED_SUFFIX) != Some(&view.confirmation)
+    {
+        if view.confirmation.strip_suffix(NOT_ASKED_SUFFIX) == Some(confirmed) {
+            return Err(AdminError::unavailable(
+                "the host could not ask Stripe about new monthly payments, so nothing was erased: \
+                 try again",
+            ));
+        }
         return Err(AdminError::conflict(OUT_OF_DATE));
     }
 
@@ -137,7 +152,7 @@ impl Admin {
         let permit = self.store.permit(Deletion::Erasure).await??;
         let id = self.resolve(text).await?;
 
-        Box::pin(service.payments().find_new_renewals(&id)).await?;
+        let has_asked = Box::pin(service.payments().find_new_renewals(&id)).await?;
         let mut plan = self.store.plan_erasure(&[id]).await?;
         for id in &plan.ids {
             self.store.permit(Purpose::UseSubscription(*id)).await??;
@@ -177,6 +192,10 @@ impl Admin {
             view.addresses.extend(service.addresses_of(id).await?);
         }
         view.warnings = self.erasure_warnings(&plan, &view.addresses).await?;
+        if !has_asked {
+            view.warnings.insert(0, STRIPE_NOT_ASKED.to_owned());
+            view.confirmation.push_str(NOT_ASKED_SUFFIX);
+        }
         Ok((permit, plan, view))
     }
 

@@ -13,6 +13,7 @@ use store::{DecisionKey, SuspensionTarget};
 use utoipa::{IntoParams, ToSchema};
 
 use super::audit_writer::AuditEvent;
+use super::credit_notes::{CREDIT, audit_detail};
 use super::error::AdminError;
 use super::subscription_views::SubscriptionView;
 use super::subscriptions::parse_id;
@@ -20,9 +21,6 @@ use super::{Admin, PAGE_SIZE};
 
 const MAX_KEY_LENGTH: usize = 64;
 const MAX_NOTE_LENGTH: usize = 200;
-
-/// How many audit entries before a credit's time are searched for the request that made it.
-const SEARCHED_AUDIT_ENTRIES: usize = 100;
 
 /// The prefixes of Stripe's ids for a payment, a refund or a dispute, and for the events that
 /// report them.
@@ -190,19 +188,14 @@ impl Admin {
         let posting = request.posting()?;
         let is_new = self.check_payee(&id).await?;
 
-        let detail = format!(
-            "{} (key {}) {}",
-            posting.event.amount(),
-            request.key,
-            request.note
-        );
+        let detail = audit_detail(posting.event.amount(), &request.key, &request.note);
         let entries = self.store.ledger_entries(&id).await?;
         let is_repeat = entries
             .iter()
             .any(|entry| entry.key == posting.key && entry.event == posting.event);
-        let event = AuditEvent::new(if is_repeat { "repeat" } else { "credit" })
+        let event = AuditEvent::new(if is_repeat { "repeat" } else { CREDIT })
             .target(id)
-            .detail(detail.trim_end());
+            .detail(detail);
         // On a host that takes no payments, a credit is the only way to pay. There the whole credit
         // may pay for the time offline of spaces that the subscription did not host before.
         let purpose = PaymentPurpose {
@@ -234,25 +227,6 @@ impl Admin {
             Ok(view.with_creation(is_new))
         });
         credited.await
-    }
-
-    /// Returns the operator and the note of the credit with `key`, which took effect at `at`.
-    /// Returns `None` if the audit log no longer has them.
-    pub(super) async fn credit_author(
-        &self,
-        id: &SubscriptionId,
-        key: &str,
-        at: u64,
-    ) -> Result<Option<(String, String)>, AdminError> {
-        let subject = Some(id.to_string());
-        let marker = format!("(key {key})");
-        let entries = self.audit_entries_until(at, SEARCHED_AUDIT_ENTRIES).await?;
-        let calls = entries.into_iter().map(|entry| entry.call);
-        let mut credits = calls.filter(|call| call.call == "credit" && call.subject == subject);
-        Ok(credits.find_map(|call| {
-            let (_amount, rest) = call.detail.as_deref()?.split_once(' ')?;
-            Some((call.actor, rest.strip_prefix(&marker)?.trim().to_owned()))
-        }))
     }
 
     /// Returns whether money for `id` would create a subscription. Fails if `id` is known as the DID
@@ -344,7 +318,7 @@ impl CreditRequest {
         }
 
         Ok(Posting {
-            key: format!("credit:{}", self.key),
+            key: format!("{CREDIT}:{}", self.key),
             event: Event::Credit(amount),
         })
     }

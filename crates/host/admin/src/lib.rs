@@ -16,6 +16,7 @@ mod books;
 mod bucket;
 mod cluster;
 mod console;
+mod credit_notes;
 mod decisions;
 mod diagnosis;
 mod erasure;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::extract::Query;
 use axum::{Extension, Json};
-use minca_hosting::billing::Money;
+use minca_hosting::billing::{LedgerState, Money};
 use minca_hosting::standing::ServiceState;
 use minca_hosting::subscription::{State, Subscription, SubscriptionId};
 use serde::Deserialize;
@@ -23,14 +23,14 @@ const DELETION_DATE: &str = "deletion-date";
 /// The name of [`Filter::UnusedBalance`].
 const UNUSED_BALANCE: &str = "unused-balance";
 
-/// How many candidates a count reads at a time.
+/// How many rows a count or a scan reads at a time.
 const COUNTED_PER_PAGE: usize = 5_000;
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ListQuery {
     /// A state, `deletion-date` for the subscriptions that have one, or `unused-balance` for those
-    /// that have money left after their data was deleted.
+    /// that have money left after their data was deleted or erased.
     #[serde(default)]
     state: Option<String>,
     /// The `cursor` of the previous page's last entry. Without `state`, that is its id.
@@ -206,7 +206,13 @@ impl Admin {
             _ if !selection.text.is_empty() => None,
             Filter::State(ServiceState::Unused | ServiceState::Deleted) | Filter::UnusedBalance => {
                 let after = selection.after.map(parse_id).transpose()?;
-                let found = self.store.unattached_subscriptions(after, limit).await?;
+                let mut found = self.store.unattached_subscriptions(after, limit).await?;
+                if !matches!(selection.filter, Filter::State(ServiceState::Unused)) {
+                    let last = found.get(limit - 1).map(|last| last.id.to_string());
+                    found.extend(self.former_with_money(after, last, limit, now).await?);
+                    found.sort_by_cached_key(|subscription| subscription.id.to_string());
+                    found.truncate(limit);
+                }
                 let candidates = found.into_iter().map(|subscription| SubscriptionMatch {
                     subscription,
                     bytes: 0,
@@ -233,6 +239,46 @@ impl Admin {
             .search_subscriptions(&search, &policy, now, limit)
             .await?;
         Ok(found.into_iter().map(with_id).collect())
+    }
+
+    /// Returns stand-ins for at most `limit` deleted or erased subscriptions whose ledgers still have
+    /// money, with ids after `after` and up to `last`.
+    async fn former_with_money(
+        &self,
+        mut after: Option<SubscriptionId>,
+        last: Option<String>,
+        limit: usize,
+        now: u64,
+    ) -> Result<Vec<Subscription>, AdminError> {
+        let store = &self.store;
+        let mut found = Vec::new();
+        loop {
+            let page = store.balances(after, COUNTED_PER_PAGE).await?;
+            for listed in &page {
+                let id = listed.subscription;
+                let is_past = last.as_ref().is_some_and(|last| id.to_string() > *last);
+                if is_past || found.len() == limit {
+                    return Ok(found);
+                }
+                let has_money = |ledger: &LedgerState| ledger.balance().amount(now) > Money::ZERO;
+                let Some(ledger) = listed.left_over.filter(has_money) else {
+                    continue;
+                };
+
+                let entries = store.ledger_entries(&id).await?;
+                let created_at = entries.iter().map(|entry| entry.at).min();
+                let mut former = Subscription::new(id, created_at.unwrap_or(now));
+                former.ledger = ledger;
+                // A restore loses the time of a deletion.
+                former.lifecycle.deleted_at = store.deleted_at(&id, now).await?.unwrap_or(now);
+                found.push(former);
+            }
+
+            match page.get(COUNTED_PER_PAGE - 1) {
+                Some(listed) => after = Some(listed.subscription),
+                None => return Ok(found),
+            }
+        }
     }
 
     /// The cursor is the time at which a notice comes due, a dot, and the id.

@@ -52,8 +52,13 @@ pub struct SubscriptionView {
     pub renews: bool,
     /// Its monthly payments at the payment provider, oldest first.
     pub monthly_payments: Vec<MonthlyPaymentView>,
-    /// The payment that brings its offline data back, or else its debt, in millionths of a dollar;
-    /// null if it owes nothing.
+    /// By how much the balance is overdrawn, in millionths of a dollar; null if it is not.
+    pub debt: Option<i64>,
+    /// The payment that brings its offline data back on any day until the deletion, in millionths of
+    /// a dollar; null if none is needed. It includes the debt, and what is not charged stays in the
+    /// balance.
+    pub quote: Option<i64>,
+    /// What the subscriber is asked for: `quote`, or else `debt` while the service continues.
     pub owed: Option<i64>,
     /// When its first data goes or went offline, in seconds since 1970; null without a notice.
     pub offline_at: Option<u64>,
@@ -133,6 +138,8 @@ impl SubscriptionView {
         let standing = service.standings().of(subscription, now).await?;
         let carry = subscription.carry.as_ref();
         let balance = policy.pricing.map(|_| subscription.ledger.balance());
+        let if_positive = |amount: Money| Some(amount.micros()).filter(|micros| *micros > 0);
+        let owed = if_positive(standing.owed());
         let view = |StatedNotice { notice, spaces }: &StatedNotice| NoticeView {
             cause: notice.cause.as_str().to_owned(),
             ends_at: notice.ends_at,
@@ -165,7 +172,9 @@ impl SubscriptionView {
                 .iter()
                 .map(Into::into)
                 .collect(),
-            owed: Some(standing.owed().micros()).filter(|micros| *micros > 0),
+            debt: if_positive(standing.debt),
+            quote: standing.amount_due.and(owed),
+            owed,
             offline_at: standing.offline_at(),
             delete_at: standing.delete_at(),
             notices: standing.notices.iter().map(view).collect(),

@@ -16,12 +16,12 @@ use store::{Purpose, Store};
 use utoipa::IntoParams;
 
 use super::error::AdminError;
-use super::subscription_list::Selection;
+use super::subscription_list::{Filter, Selection};
 use super::subscription_views::SubscriptionView;
 use super::{Admin, PAGE_SIZE};
 
 const HEADER: &str = "subscription,account,state,plan,bytes,quota_bytes,balance_usd,\
-    daily_rate_usd,paid_until,created,payment_state,offline_at,delete_at,owed_usd\n";
+    daily_rate_usd,paid_until,created,payment_state,offline_at,delete_at,owed_usd,quote_usd\n";
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -29,6 +29,17 @@ pub(super) struct StaleQuery {
     /// Export even if the database may be out of date.
     #[serde(default)]
     allow_stale: bool,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct UsageQuery {
+    /// Only the subscriptions of this `state`, as in the list of subscriptions.
+    #[serde(default)]
+    state: Option<String>,
+    /// Only the subscriptions that a search for this text finds.
+    #[serde(default)]
+    q: Option<String>,
 }
 
 impl StaleQuery {
@@ -49,17 +60,22 @@ impl StaleQuery {
 #[utoipa::path(
     get,
     path = "/admin/usage.csv",
-    params(StaleQuery),
+    params(UsageQuery, StaleQuery),
     responses((status = OK, body = String, content_type = "text/csv"), AdminError)
 )]
 pub(super) async fn export_usage(
     Extension(admin): Extension<Arc<Admin>>,
+    Query(query): Query<UsageQuery>,
     Query(stale): Query<StaleQuery>,
 ) -> Result<Response, AdminError> {
     admin.service()?;
     stale.check(&admin.store).await?;
     let now = (admin.clock)();
-    let rows = stream::try_unfold(None, move |after| next_page(Arc::clone(&admin), after));
+    let filter = Filter::parse(query.state.as_deref().unwrap_or_default())?;
+    let text = query.q.unwrap_or_default().trim().to_owned();
+    let rows = stream::try_unfold(Some(None), move |position| {
+        next_page(Arc::clone(&admin), text.clone(), filter, position)
+    });
     Ok(csv_download("usage", now, HEADER, rows))
 }
 
@@ -81,27 +97,33 @@ pub(super) fn csv_download(
     (headers, Body::from_stream(body)).into_response()
 }
 
-/// Returns the CSV rows that follow the subscription `after`, and the next cursor. Returns `None`
-/// after the last page.
+/// The cursor of the next page, which the first one lacks. `None` after the last page.
+type Position = Option<Option<String>>;
+
+/// Returns the CSV rows at `position`, and the next position.
 async fn next_page(
     admin: Arc<Admin>,
-    after: Option<String>,
-) -> Result<Option<(Vec<u8>, Option<String>)>, BoxError> {
-    let selection = Selection {
-        after: after.as_deref(),
-        ..Selection::default()
-    };
-    let page = admin.list(selection, PAGE_SIZE).await;
-    let page = page.map_err(|error| error.message)?;
-    let Some(last) = page.last() else {
+    text: String,
+    filter: Filter,
+    position: Position,
+) -> Result<Option<(Vec<u8>, Position)>, BoxError> {
+    let Some(after) = position else {
         return Ok(None);
     };
-    let cursor = last.id.clone();
+    let selection = Selection {
+        text: &text,
+        filter,
+        after: after.as_deref(),
+    };
+    let found = Box::pin(admin.find(selection, PAGE_SIZE)).await;
+    let page = found.map_err(|error| error.message)?.subscriptions;
+    let cursor = page.get(PAGE_SIZE - 1).and_then(|last| last.cursor.clone());
+
     let mut writer = csv::Writer::from_writer(Vec::new());
     for row in page {
         write_row(&mut writer, row)?;
     }
-    Ok(Some((writer.into_inner()?, Some(cursor))))
+    Ok(Some((writer.into_inner()?, cursor.map(Some))))
 }
 
 /// Writes one subscription's CSV row. The fields need no escaping against spreadsheet formulas,
@@ -122,6 +144,7 @@ fn write_row(writer: &mut csv::Writer<Vec<u8>>, view: SubscriptionView) -> csv::
         view.payment_state,
         view.offline_at.map(u64::date),
         view.delete_at.map(u64::date),
-        dollars(view.owed),
+        dollars(view.debt),
+        dollars(view.quote),
     ))
 }

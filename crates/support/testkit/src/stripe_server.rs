@@ -349,6 +349,16 @@ impl StripeServer {
         self.account().pay_invoice(checkout)
     }
 
+    /// Like [`StripeServer::renew`], with these `members` in the invoice.
+    pub fn renew_with(&self, checkout: &str, members: &Value) -> Payment {
+        let mut account = self.account();
+        let mut invoice = account.invoice(checkout, "active");
+        for (name, value) in members.as_object().unwrap() {
+            invoice[name] = value.clone();
+        }
+        account.charge("invoice.paid", invoice)
+    }
+
     /// Fails to charge the next month of a monthly checkout, and returns the event.
     pub fn fail_renewal(&self, checkout: &str) -> Value {
         let mut account = self.account();

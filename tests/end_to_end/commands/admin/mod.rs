@@ -47,6 +47,12 @@ async fn an_operator_exports_the_books() {
         output.contains(&format!("\n{SUBSCRIPTION},0,0,0,0,0,0,5000000,")),
         "{output}"
     );
+    let entries = [&books[..], &["--entries"]].concat();
+    let output = operator.run(&entries).await.unwrap();
+    assert!(
+        output.contains(",credits,credit:") && output.contains("\nperiod_unfinished,"),
+        "{output}"
+    );
     let error = operator.run(&["books", "--from=March", "--to=April"]).await;
     assert!(error.unwrap_err().contains("`from`: expected a date"));
     kit.finish().await;

@@ -10,11 +10,13 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use control_plane::pages::page;
 use control_plane::wording::{FormatMoney, FormatNumber};
+use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
 use serde::Deserialize;
 
 use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate, subscriptions};
 use crate::StatementView;
+use crate::credit_notes::CreditNotes;
 
 /// The operator and the note of each credit, by its entry's number.
 pub(super) type Authors = HashMap<usize, (String, String)>;
@@ -65,13 +67,13 @@ pub(super) async fn authors(
     id: &SubscriptionId,
     statement: &StatementView,
 ) -> Result<Authors, AdminError> {
-    let mut authors = Authors::new();
-    for entry in &statement.entries {
-        if let Some(key) = entry.key.strip_prefix("credit:")
-            && let Some(author) = admin.credit_author(id, key, entry.at).await?
-        {
-            authors.insert(entry.number, author);
-        }
-    }
-    Ok(authors)
+    let entries = statement.entries.iter();
+    let keys = entries.clone().map(|entry| entry.key.as_str()).collect();
+    let notes = CreditNotes::load(&admin.store, id, keys).await?;
+
+    let authors = entries.filter_map(|entry| {
+        let author = notes.get(&entry.key, Money::from_micros(entry.amount))?;
+        Some((entry.number, author.clone()))
+    });
+    Ok(authors.collect())
 }

@@ -6,6 +6,7 @@
 
 mod accounts;
 mod audit;
+mod books;
 mod erasure;
 mod form;
 mod ledger;
@@ -37,7 +38,7 @@ use store::Role;
 
 use super::access::{Authenticator, with_role};
 use super::error::AdminError;
-use super::{Admin, Severity, address_export, books, export, usage_export};
+use super::{Admin, Severity, address_export, export, usage_export};
 use form::{Submissions, submit};
 use overview::TotalsCache;
 use report::{Banner, Report};
@@ -165,7 +166,7 @@ fn pages() -> Vec<(Role, &'static str, MethodRouter<Authenticator>)> {
         ),
         (Role::Viewer, "/audit", get(audit::show)),
         (Role::Viewer, "/usage.csv", get(usage_export::export_usage)),
-        (Role::Viewer, "/books.csv", get(books::export_books)),
+        (Role::Viewer, "/books.csv", get(books::download)),
         (
             Role::Admin,
             "/reminder-addresses.csv",

@@ -58,6 +58,7 @@ struct OverviewPage {
     is_paused: bool,
     pending_accounts: u64,
     unmatched_transfers: u64,
+    uncredited_payments: u64,
 }
 
 pub(super) async fn show(
@@ -86,6 +87,11 @@ pub(super) async fn show(
         }
     }
 
+    let uncredited = store
+        .milestone(store::Milestone::UncreditedPayments)
+        .await?;
+    let has_provider = (admin.service.as_ref()).is_some_and(|service| service.provider().is_some());
+
     let phases = store.restore_phases().await?;
     let overview = OverviewPage {
         layout,
@@ -105,6 +111,7 @@ pub(super) async fn show(
         is_paused: store.pause_state().await?.is_paused,
         pending_accounts: admin.pending_accounts().await?.len() as u64,
         unmatched_transfers: store.count_unmatched_transfers(ALERT_AMOUNT).await?,
+        uncredited_payments: uncredited.filter(|_| has_provider).unwrap_or(0),
         totals: totals.get(&admin).await,
     };
     Ok(page(StatusCode::OK, &overview))

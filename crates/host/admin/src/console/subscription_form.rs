@@ -155,22 +155,24 @@ impl ActionForm {
             ("amount", &self.amount),
             ("note", &self.note),
         ];
+        let repetition = recent.map(|at| {
+            format!(
+                "A credit of {amount} was already added at {} UTC.",
+                at.time()
+            )
+        });
         if ends_service {
+            let ending = "This ends the paid service at once, and its data may go offline.";
             return Ok(Some(Question {
                 effects: vec![format!("Adds {amount} to the balance of {id}.")],
-                warnings: vec![
-                    "This ends the paid service at once, and its data may go offline.".to_owned(),
-                ],
+                warnings: repetition.into_iter().chain([ending.to_owned()]).collect(),
                 ..Question::new("End the paid service?", "Deduct it", &fields)
             }));
         }
 
-        Ok(recent.map(|at| Question {
+        Ok(repetition.map(|warning| Question {
             effects: vec![format!("Credits another {amount} to {id}.")],
-            warnings: vec![format!(
-                "A credit of {amount} was already added at {} UTC.",
-                at.time()
-            )],
+            warnings: vec![warning],
             ..Question::new("Add the same credit again?", "Add it again", &fields)
         }))
     }

@@ -126,7 +126,8 @@ pub(super) async fn explain_missing(
     error: AdminError,
 ) -> Result<Response, AdminError> {
     if error.status == StatusCode::NOT_FOUND
-        && admin.store.deleted_at(id, (admin.clock)()).await?.is_some()
+        && (admin.store.deleted_at(id, (admin.clock)()).await?.is_some()
+            || admin.store.ledger_state(id).await?.deposited_at() > 0)
     {
         return Ok(Redirect::to(&format!("/console/subscriptions?q={id}")).into_response());
     }

@@ -14,8 +14,7 @@ use utoipa::ToSchema;
 use super::Payments;
 use crate::providers::payments::{CHECKOUT_SECONDS, PaymentTime, ProviderError, Transfer};
 
-/// A payment that the reference host did not list as counted, and that is not later than its last
-/// write of the balance. Only the operator can credit it.
+/// A payment that only the operator can credit, because a balance may already contain it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UncertainPayment {
     /// The subscription that it was for.

@@ -9,6 +9,7 @@ use minca_hosting::billing::Event;
 use minca_hosting::lifecycle::Lifecycle;
 use minca_hosting::retention::Notice;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use serde::{Deserialize, Serialize};
 use store::{Milestone, Store, StoreError};
@@ -17,7 +18,9 @@ use utoipa::ToSchema;
 use super::notices::MAX_RETAINING_PASSES;
 use super::{BillingClock, Ledgers, Notices, OfflineCharges, UncertainPayment};
 use crate::metrics::BillingMetrics;
-use crate::providers::payments::{PaymentAttempts, PaymentProvider, Records};
+use crate::providers::payments::{
+    PaymentAttempts, PaymentProvider, Records, UncollectedInvoice, payment_key,
+};
 
 /// How many seconds before the previous reconciliation the listing of the payment provider's
 /// records starts. The provider lists objects by their creation time, and an invoice may be paid
@@ -55,6 +58,10 @@ pub struct ReconcileReport {
     /// them.
     #[serde(default)]
     pub uncertain_payments: Vec<UncertainPayment>,
+    /// The amounts that were not credited, because an invoice was paid outside Stripe or from the
+    /// customer's credit balance there.
+    #[serde(default)]
+    pub uncollected_invoices: Vec<UncertainPayment>,
 }
 
 impl ReconcileReport {
@@ -138,6 +145,12 @@ impl Payments<'_> {
             }
         }
 
+        report.uncollected_invoices = self.uncredited(&records.uncollected).await?;
+        let uncredited = report.invalid + report.uncollected_invoices.len() as u64;
+        store
+            .set_milestone(Milestone::UncreditedPayments, uncredited)
+            .await?;
+
         for (id, state, debit) in &records.debits {
             self.ledgers
                 .update_lifecycle(id, |lifecycle| lifecycle.record_debit(*state, debit))
@@ -167,6 +180,28 @@ impl Payments<'_> {
 
         store.set_milestone(Milestone::Reconciliation, now).await?;
         Ok((report, records.attempts))
+    }
+
+    /// Returns those of `invoices` that the operator has not credited.
+    async fn uncredited(
+        &self,
+        invoices: &[UncollectedInvoice],
+    ) -> Result<Vec<UncertainPayment>, StoreError> {
+        let mut listed = Vec::new();
+        for invoice in invoices {
+            let credit_key = format!("invoice-{:.56}", invoice.id);
+            let name = ContentId::of(format!("credit:{credit_key}").as_bytes());
+            let credit = self.store.ledger_entry(&invoice.subscription, &name);
+            if credit.await?.is_none() {
+                listed.push(UncertainPayment {
+                    subscription: invoice.subscription.to_string(),
+                    payment: payment_key(&invoice.id),
+                    amount: invoice.amount.to_string(),
+                    credit_key,
+                });
+            }
+        }
+        Ok(listed)
     }
 
     /// Returns whether `records` lack the payment that started at `newest`, the newest one of the

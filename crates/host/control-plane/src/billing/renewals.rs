@@ -126,9 +126,11 @@ impl Payments<'_> {
 
     /// Adds the monthly payments of `id` that have started since the last reconciliation, in case
     /// their webhooks were lost. If the provider does not answer, a later reconciliation finds them.
-    pub async fn find_new_renewals(&self, id: &SubscriptionId) -> Result<(), StoreError> {
+    ///
+    /// Returns false if the provider did not answer.
+    pub async fn find_new_renewals(&self, id: &SubscriptionId) -> Result<bool, StoreError> {
         let Some((provider, host)) = self.provider else {
-            return Ok(());
+            return Ok(true);
         };
 
         let reconciled_at = self.store.milestone(Milestone::Reconciliation).await?;
@@ -136,7 +138,7 @@ impl Payments<'_> {
             .unwrap_or(0)
             .saturating_sub(CLOCK_MARGIN_SECONDS);
         let Ok(Ok(listed)) = timeout(WAIT_TIMEOUT, provider.renewals(*host, since)).await else {
-            return Ok(());
+            return Ok(false);
         };
 
         for (_, renewal) in listed.into_iter().filter(|(payee, _)| payee == id) {
@@ -145,7 +147,7 @@ impl Payments<'_> {
                 .update_lifecycle(id, |lifecycle| change.apply(&mut lifecycle.renewals))
                 .await?;
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Cancels a monthly payment that started before its subscription was deleted or erased. No

@@ -26,6 +26,7 @@ struct ReturnPage<'a> {
     outcome: Outcome,
     /// The payment page from which the payer came. `None` if the payer came from an app.
     back: Option<String>,
+    sends_mail: bool,
 }
 
 enum Outcome {
@@ -64,6 +65,7 @@ impl Pages {
             contact: &self.settings.contact,
             manage_url: self.service.manage_url(),
             outcome,
+            sends_mail: self.service.sends_reminders(),
             back: link
                 .payee_query()
                 .map(|query| format!("{PAY_PATH}?{query}")),

@@ -5,6 +5,7 @@
 
 mod checkout_return;
 mod home;
+mod key_dates;
 mod payee;
 mod payment_estimates;
 mod payment_page;

@@ -107,6 +107,6 @@ fn describe_rate(monthly_rate: Money) -> String {
     } else if monthly_rate.cents() == 0 {
         "Less than $0.01 for 30 days".to_owned()
     } else {
-        format!("{} for 30 days", monthly_rate.micros().dollars(2))
+        format!("{} for 30 days", monthly_rate.micros().quote())
     }
 }

@@ -20,6 +20,7 @@ use qrcode::QrCode;
 use qrcode::render::svg;
 use serde::Deserialize;
 
+use super::key_dates::{self, KeyDate};
 use super::payee::{NoPayee, Payee};
 use super::payment_estimates::{Details, smallest_useful_payment, suggested_amounts};
 use super::{Pages, page};
@@ -48,6 +49,9 @@ struct PaymentPage<'a> {
     standing: Standing,
     /// Those notices in words. A visitor without the token `v` gets only their dates.
     notices: Vec<String>,
+    dates: Vec<KeyDate>,
+    /// Whether the visitor can ask for a link to the subscription's page.
+    has_own_page: bool,
     /// The chosen amount, if it is less than the amount that is due.
     low_amount: Option<Money>,
     /// The larger payment that also brings back offline spaces which the account never hosted.
@@ -182,6 +186,20 @@ impl Pages {
             .notices
             .retain(|stated| is_stated && is_visible(stated.notice.cause, link, payee));
 
+        let mut dates = if payee.may_see_details {
+            key_dates::of_notices(&standing, now)
+        } else {
+            key_dates::for_stranger(&standing, now)
+        };
+        if let SubscriptionId::Space(space) = subscription.id
+            && dates.is_empty()
+            && !standing.is_in_service()
+        {
+            let status = service.shared_space_status(space).await?;
+            let over = status.and_then(|status| status.limit?.report(space));
+            dates.extend(over.map(|over| key_dates::offline(over.until, now)));
+        }
+
         let smallest = smallest_useful_payment(&standing, minimum);
         let chosen = next_step.as_ref().map(|(amount, _)| *amount);
         let mut notices = Vec::new();
@@ -231,6 +249,8 @@ impl Pages {
             low_amount: chosen.filter(|chosen| Some(*chosen) < standing.amount_due),
             standing,
             notices,
+            dates,
+            has_own_page: payee.may_see_details && service.sends_reminders(),
             offer,
             query: link.own_query(),
             amount: earlier.unwrap_or(suggested).to_string(),

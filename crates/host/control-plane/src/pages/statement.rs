@@ -1,6 +1,8 @@
 //! A ledger as its subscriber reads it: each movement of money, and the storage in between.
 
-use minca_hosting::billing::{Entry, Event, LedgerState, Money, statement};
+use minca_hosting::billing::{Entry, Event, LedgerState, Money, Movement, statement};
+
+use crate::wording::FormatMoney;
 
 /// One line of a subscriber's statement.
 pub(super) struct Line {
@@ -8,7 +10,7 @@ pub(super) struct Line {
     pub(super) at: u64,
     pub(super) subject: &'static str,
     /// Negative if it takes money out.
-    pub(super) amount: Money,
+    pub(super) amount: String,
     /// The balance afterwards.
     pub(super) balance: Money,
 }
@@ -21,7 +23,7 @@ pub(super) fn lines(entries: Vec<Entry>, now: u64) -> Vec<Line> {
         ((before - balance).cents() != 0).then_some(Line {
             at,
             subject: "Storage until this day",
-            amount: balance - before,
+            amount: (balance - before).micros().dollars(2),
             balance,
         })
     };
@@ -38,7 +40,11 @@ pub(super) fn lines(entries: Vec<Entry>, now: u64) -> Vec<Line> {
         lines.push(Line {
             at,
             subject,
-            amount,
+            amount: match Movement::of(&line.entry) {
+                // Its last digits identify the transfer.
+                Movement::WalletPayment => amount.micros().exact(),
+                _ => amount.micros().dollars(2),
+            },
             balance: line.balance,
         });
         previous = line.balance;

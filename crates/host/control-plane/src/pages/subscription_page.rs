@@ -12,6 +12,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use limits::AddressKey;
 use minca_hosting::billing::Money;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::file_name::encode_uri_component;
 use serde::Deserialize;
 
 use super::{Pages, page};
@@ -25,6 +26,8 @@ struct PageQuery {
     t: Option<String>,
     /// The monthly payment to cancel.
     cancel: Option<String>,
+    /// The monthly payment that was just cancelled.
+    cancelled: Option<String>,
     sent: Option<String>,
 }
 
@@ -67,9 +70,7 @@ impl Pages {
         let Query(query) = Query::<PageQuery>::try_from_uri(request.uri()).unwrap_or_default();
         let is_post = request.method() == Method::POST;
         Ok(match &query.t {
-            Some(token) => {
-                Box::pin(self.follow_link(token, query.cancel.as_deref(), is_post)).await?
-            }
+            Some(token) => Box::pin(self.follow_link(token, &query, is_post)).await?,
             None if is_post => Box::pin(self.submit_address(mail, request)).await,
             None if query.sent.is_some() => {
                 let text = format!(
@@ -114,10 +115,11 @@ impl Pages {
     async fn follow_link(
         &self,
         token: &str,
-        cancel: Option<&str>,
+        query: &PageQuery,
         is_post: bool,
     ) -> Result<Response, ApiError> {
         let service = &*self.service;
+        let cancel = query.cancel.as_deref();
         let Some((holder, subscription)) = self.open_link(token).await? else {
             let text = "This link has expired or is incomplete, or its address was removed. Nothing \
                 was changed.";
@@ -139,14 +141,16 @@ impl Pages {
         let mut renewals = subscription.lifecycle.renewals.iter();
         let renewal = renewals.find(|renewal| Some(&*renewal.id) == cancel);
         if is_post {
+            let mut target = format!("{SUBSCRIPTION_PATH}?t={token}");
             if let Some(renewal) = renewal {
                 let payments = service.payments();
                 let cancelled =
                     payments.cancel_on_request(&subscription, renewal, &holder.recipient);
                 Box::pin(cancelled).await?;
                 service.reviewer().review_now(&subscription.id).await?;
+                target = format!("{target}&cancelled={}", encode_uri_component(&renewal.id));
             }
-            return Ok(Redirect::to(&format!("{SUBSCRIPTION_PATH}?t={token}")).into_response());
+            return Ok(Redirect::to(&target).into_response());
         }
 
         Ok(match renewal {
@@ -161,7 +165,9 @@ impl Pages {
             }
             None => {
                 let shown = self.compose_subscription(&subscription, token, &holder);
-                page(StatusCode::OK, &Box::pin(shown).await?)
+                let mut shown = Box::pin(shown).await?;
+                shown.cancelled = query.cancelled.as_deref().filter(|_| is_account);
+                page(StatusCode::OK, &shown)
             }
         })
     }

@@ -10,10 +10,13 @@ use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 
 use super::Pages;
+use super::key_dates::{self, KeyDate};
 use super::statement::{self, Line};
 use crate::http::ApiError;
 use crate::links::{Holder, PAY_PATH};
-use crate::wording::{FormatMoney, FormatNumber, PriceList, name_spaces, name_subscription};
+use crate::wording::{
+    FormatMoney, FormatNumber, PriceList, name_spaces, name_subscription, short_id,
+};
 
 /// How many lines of the statement the page shows.
 const MAX_LINES: usize = 200;
@@ -29,6 +32,10 @@ pub(super) struct SubscriptionPage<'a> {
     standing: Standing,
     /// What needs the subscriber's attention.
     warnings: Vec<String>,
+    /// Empty if no notice needs action, or if its dates are not backed up.
+    dates: Vec<KeyDate>,
+    /// The monthly payment that the reader has just cancelled.
+    pub(super) cancelled: Option<&'a str>,
     /// What becomes of the data, if no notice says that.
     outlook: Option<String>,
     /// `None` on a host without prices.
@@ -70,6 +77,7 @@ impl Pages {
 
         let mut warnings = Vec::new();
         let mut outlook = None;
+        let mut dates = Vec::new();
         if standing.notices.is_empty() {
             outlook = Some(standing.describe_outlook(u64::long_date));
         } else if service
@@ -78,6 +86,7 @@ impl Pages {
             .await
             .is_ok()
         {
+            dates = key_dates::of_notices(&standing, now);
             warnings.extend(standing.notices.iter().map(|stated| {
                 let spaces = name_spaces(&stated.spaces);
                 standing.describe_with_remedy(&stated.notice, &spaces, None, u64::long_date)
@@ -87,7 +96,6 @@ impl Pages {
                 moment, so reload this page later.";
             warnings.push(text.to_owned());
         }
-        warnings.extend(standing.describe_pending(false));
         warnings.extend(standing.describe_deleted_spaces());
         warnings.extend(subscription.lifecycle.failed_payment(now).map(|failed| {
             let date = failed.at.long_date();
@@ -113,7 +121,7 @@ impl Pages {
             });
             spaces.push(Space {
                 id: passed.space,
-                state: describe_space(passed, &standing, now),
+                state: describe_space(passed, &standing, is_over_limit, now),
                 bytes: if is_deleted { 0 } else { passed.bytes },
                 pay_url: pay_url(&SubscriptionId::Space(passed.space), is_over_limit)?,
             });
@@ -130,6 +138,8 @@ impl Pages {
             name: name_subscription(id),
             warnings,
             outlook,
+            dates,
+            cancelled: None,
             balance: (policy.pricing).map(|_| subscription.ledger.balance().amount(now)),
             price: PriceList::for_subscription(&policy, id).map(|prices| prices.summary()),
             includes_tax: service.includes_tax(),
@@ -151,6 +161,25 @@ impl SubscriptionPage<'_> {
         matches!(self.subscription.id, SubscriptionId::Account(_))
     }
 
+    /// Confirms a cancellation, unless that payment goes on.
+    fn confirmation(&self) -> Option<&'static str> {
+        let id = self.cancelled?;
+        let mut renewals = self.subscription.lifecycle.renewals.iter();
+        match renewals.find(|renewal| renewal.id == id) {
+            None => Some("The monthly payment is cancelled. Your balance stays."),
+            Some(renewal) if self.subscription.must_cancel(renewal) => {
+                Some("We have your cancellation, and are passing it on to the payment provider.")
+            }
+            Some(_) => None,
+        }
+    }
+
+    /// The first space that must pay for itself, as the start of its id and its payment page.
+    fn unpaid_space(&self) -> Option<(String, &str)> {
+        let mut spaces = self.spaces.iter();
+        spaces.find_map(|space| Some((short_id(&space.id), space.pay_url.as_deref()?)))
+    }
+
     fn describe_renewal(&self, renewal: &Renewal) -> String {
         let text = if self.subscription.must_cancel(renewal) {
             "The host is cancelling it. Until the payment provider has confirmed that, it may still \
@@ -169,10 +198,16 @@ impl SubscriptionPage<'_> {
 }
 
 /// Labels a space. "Not hosted" refers to this subscription: another one may host the space.
-fn describe_space(passed: &RequestedSpace, standing: &Standing, now: u64) -> &'static str {
+fn describe_space(
+    passed: &RequestedSpace,
+    standing: &Standing,
+    is_over_limit: bool,
+    now: u64,
+) -> &'static str {
     match passed.state {
         _ if standing.deleted_spaces.contains(&passed.space) => "Deleted",
         _ if passed.is_suspended => "Suspended by the host",
+        _ if passed.self_funded_until > now && is_over_limit => "Must pay for itself",
         _ if passed.self_funded_until > now => "Pays for itself",
         PassState::Hosted if standing.is_in_service() && !passed.is_stopped => "Hosted",
         PassState::Waiting => "Waiting to be hosted",

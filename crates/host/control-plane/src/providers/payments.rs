@@ -165,6 +165,19 @@ pub struct Records {
     /// The number of the provider's records for this host that cannot be applied to a ledger, for
     /// example because of their currency.
     pub invalid: u64,
+    /// The paid invoices whose money did not all come through the provider.
+    pub uncollected: Vec<UncollectedInvoice>,
+}
+
+/// The part of a paid invoice that the provider did not collect.
+#[derive(Clone, Debug)]
+pub struct UncollectedInvoice {
+    /// The subscription that the invoice was for.
+    pub subscription: SubscriptionId,
+    /// The provider's id.
+    pub id: String,
+    /// That part.
+    pub amount: Money,
 }
 
 /// The state of a monthly payment, as the provider reported it after a webhook. The next

@@ -56,11 +56,18 @@ impl FormatNumber for u64 {
     }
 }
 
+/// In millionths of a dollar.
+const CENT: i64 = 10_000;
+
 /// Formats millionths of a dollar.
 pub trait FormatMoney {
     /// Formats an amount in millionths of a dollar as dollars, such as `−$1,250.50`. The amount is
     /// rounded to `decimals` decimal places, which must be 1 to 6.
     fn dollars(self, decimals: u32) -> String;
+    /// Formats a cost or a quote, rounded up to a cent: `$0.17`, `less than $0.01`.
+    fn quote(self) -> String;
+    /// Formats an amount without rounding it: `$5.00`, `$5.003127`.
+    fn exact(self) -> String;
 }
 
 impl FormatMoney for i64 {
@@ -72,6 +79,17 @@ impl FormatMoney for i64 {
         let whole = (steps / per_dollar).grouped();
         let width = decimals as usize;
         format!("{sign}${whole}.{:0width$}", steps % per_dollar)
+    }
+
+    fn quote(self) -> String {
+        match self {
+            1..CENT => "less than $0.01".to_owned(),
+            _ => self.saturating_add(CENT / 2 - 1).dollars(2),
+        }
+    }
+
+    fn exact(self) -> String {
+        self.dollars(if self % CENT == 0 { 2 } else { 6 })
     }
 }
 
@@ -122,5 +140,17 @@ mod tests {
         assert_eq!((-3_333).dollars(2), "$0.00");
         assert_eq!((-3_333).dollars(6), "−$0.003333");
         assert_eq!(i64::MIN.dollars(2), "−$9,223,372,036,854.78");
+    }
+
+    #[test]
+    fn a_quote_is_rounded_up_and_an_exact_amount_is_not() {
+        for (micros, quote, exact) in [
+            (0, "$0.00", "$0.00"),
+            (9_999, "less than $0.01", "$0.009999"),
+            (160_000, "$0.16", "$0.16"),
+            (160_001, "$0.17", "$0.160001"),
+        ] {
+            assert_eq!([micros.quote(), micros.exact()], [quote, exact]);
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! The listing of all ledgers' entries.
 
-use minca_hosting::billing::Entry;
+use minca_hosting::billing::{Entry, LedgerState};
 use minca_hosting::subscription::SubscriptionId;
 
 /// An entry of any ledger.
@@ -12,6 +12,15 @@ pub struct ListedEntry {
     pub entry: Entry,
     /// Its place in the listing.
     pub position: LedgerPosition,
+}
+
+/// A ledger in the list of all ledgers.
+#[derive(Clone, Debug)]
+pub struct ListedBalance {
+    /// The ledger's subscription, which need not exist.
+    pub subscription: SubscriptionId,
+    /// The ledger's state if that subscription does not exist, and otherwise `None`.
+    pub left_over: Option<LedgerState>,
 }
 
 /// A place in the listing. The default precedes all entries.

@@ -45,7 +45,7 @@ pub use decision::{
 pub use deferral::{DeferredPart, DeferredSpace, FailedObject};
 pub use file::{DroppedFile, FetchingSpace, FileUpload, KeptFile, StoredFile};
 pub use lease::{AcquireOutcome, Holder, LeaderLease, Lease, Shard};
-pub use ledger::{LedgerPosition, ListedEntry};
+pub use ledger::{LedgerPosition, ListedBalance, ListedEntry};
 pub use mailbox::{MailboxUsage, NewMail};
 pub use minca_hosting::review::Usage;
 pub use notification::{Listener, Topic};

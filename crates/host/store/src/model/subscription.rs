@@ -92,6 +92,8 @@ pub enum Milestone {
     UnknownRenewals,
     /// The number of the host's monthly payments for which the provider computed no tax then.
     UntaxedRenewals,
+    /// The number of the provider's records whose money the host could not credit then.
+    UncreditedPayments,
     /// When the newest payment that the provider has ever listed was started.
     NewestPayment,
     /// That time if the provider lacked this payment at the last comparison, and otherwise 0.
@@ -118,6 +120,7 @@ impl Milestone {
             Milestone::Reconciliation => "reconciled_at",
             Milestone::UnknownRenewals => "unknown_renewals",
             Milestone::UntaxedRenewals => "untaxed_renewals",
+            Milestone::UncreditedPayments => "uncredited_payments",
             Milestone::NewestPayment => "newest_payment_at",
             Milestone::UnknownPayment => "unknown_payment_at",
             Milestone::ScrubRequest => "scrub_requested_at",

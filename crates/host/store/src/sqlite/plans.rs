@@ -101,6 +101,7 @@ fn statements() -> Vec<Sql> {
     let single_text = [
         audit::FINISH,
         audit::PAGE,
+        audit::BY_SUBJECT,
         flush::PENDING_METADATA_OF_SHARD,
         flush::TO_FLUSH,
         compaction::DROPPED_BODIES,
@@ -111,6 +112,7 @@ fn statements() -> Vec<Sql> {
         files::UPLOAD,
         ledger::ENTRIES,
         ledger::PAGE,
+        ledger::BALANCE_PAGE,
         ledger::BY_NAME,
         ledger::HAS_KEY,
         records::LEDGER_ENTRY_IDS,

@@ -33,15 +33,58 @@ pub struct Turnover {
     pub closing: Money,
 }
 
+/// The field of a [`Turnover`] that an entry counts in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Movement {
+    /// See [`Turnover::provider_payments`].
+    ProviderPayment,
+    /// See [`Turnover::wallet_payments`].
+    WalletPayment,
+    /// See [`Turnover::refunds`].
+    Refund,
+    /// See [`Turnover::disputes`].
+    Dispute,
+    /// See [`Turnover::reinstatements`].
+    Reinstatement,
+    /// See [`Turnover::credits`].
+    Credit,
+    /// See [`Turnover::imported`].
+    Imported,
+    /// See [`Turnover::storage`].
+    Storage,
+    /// See [`Turnover::time_offline`].
+    TimeOffline,
+}
+
+impl Movement {
+    /// Classifies an entry.
+    pub fn of(entry: &Entry) -> Movement {
+        match entry.event {
+            Event::Payment(_) if entry.key.starts_with("wallet:") => Movement::WalletPayment,
+            Event::Payment(_) => Movement::ProviderPayment,
+            Event::Reversal(_) if entry.is_dispute() => Movement::Dispute,
+            Event::Reversal(_) => Movement::Refund,
+            Event::Reinstatement(_) => Movement::Reinstatement,
+            Event::Credit(_) => Movement::Credit,
+            Event::Opening(_) => Movement::Imported,
+            Event::OfflineTime(_) => Movement::TimeOffline,
+            Event::Usage(_) | Event::Outage { .. } => Movement::Storage,
+        }
+    }
+}
+
 impl Turnover {
     /// Sums up the `entries` of a whole ledger, given in any order, that were posted in `period`.
     /// Storage is charged no further than `now`. `None` if the ledger begins after the period.
-    pub fn of(mut entries: Vec<Entry>, period: &Range<u64>, now: u64) -> Option<Turnover> {
+    ///
+    /// Leaves in `entries` those of the period that have an amount, oldest first. With `storage`,
+    /// they are all that the turnover consists of.
+    pub fn of(entries: &mut Vec<Entry>, period: &Range<u64>, now: u64) -> Option<Turnover> {
         entries.retain(|entry| entry.at < period.end);
         if entries.is_empty() {
             return None;
         }
-        sort(&mut entries);
+        sort(entries);
         let (earlier, within) =
             entries.split_at(entries.partition_point(|entry| entry.at < period.start));
 
@@ -60,27 +103,29 @@ impl Turnover {
         (turnover.opening, turnover.storage) = balance_and_unsettled(&state, period.start);
         for entry in within {
             turnover.storage = turnover.storage - state.apply(entry);
-            let column = turnover.column_for(entry);
+            let column = turnover.column_for(Movement::of(entry));
             *column = *column + entry.event.amount();
         }
 
         let (closing, unsettled) = balance_and_unsettled(&state, period.end);
         turnover.closing = closing;
         turnover.storage = turnover.storage - unsettled;
+
+        entries.retain(|entry| entry.at >= period.start && entry.event.amount() != Money::ZERO);
         Some(turnover)
     }
 
-    fn column_for(&mut self, entry: &Entry) -> &mut Money {
-        match entry.event {
-            Event::Payment(_) if entry.key.starts_with("wallet:") => &mut self.wallet_payments,
-            Event::Payment(_) => &mut self.provider_payments,
-            Event::Reversal(_) if entry.is_dispute() => &mut self.disputes,
-            Event::Reversal(_) => &mut self.refunds,
-            Event::Reinstatement(_) => &mut self.reinstatements,
-            Event::Credit(_) => &mut self.credits,
-            Event::Opening(_) => &mut self.imported,
-            Event::OfflineTime(_) => &mut self.time_offline,
-            Event::Usage(_) | Event::Outage { .. } => &mut self.storage,
+    fn column_for(&mut self, movement: Movement) -> &mut Money {
+        match movement {
+            Movement::ProviderPayment => &mut self.provider_payments,
+            Movement::WalletPayment => &mut self.wallet_payments,
+            Movement::Refund => &mut self.refunds,
+            Movement::Dispute => &mut self.disputes,
+            Movement::Reinstatement => &mut self.reinstatements,
+            Movement::Credit => &mut self.credits,
+            Movement::Imported => &mut self.imported,
+            Movement::Storage => &mut self.storage,
+            Movement::TimeOffline => &mut self.time_offline,
         }
     }
 }

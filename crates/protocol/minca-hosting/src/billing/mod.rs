@@ -12,7 +12,7 @@ mod tariff;
 mod typed;
 
 pub use balance::{Balance, Change, MONTH_SECONDS, Opening, State};
-pub use books::Turnover;
+pub use books::{Movement, Turnover};
 pub use ledger::{Entry, Event, LedgerState, Posting, StatementLine, Terms, statement};
 pub use money::{AmountError, Money};
 pub use tariff::Tariff;

@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use super::{FUND_KEY, HOST_KEY, OFFER_KEY, OPENED_KEY};
 use crate::providers::payments::{
-    PaymentPurpose, PaymentTime, RenewalChange, Transfer, WebhookError, payment_key,
+    PaymentPurpose, PaymentTime, RenewalChange, Transfer, UncollectedInvoice, WebhookError,
+    payment_key,
 };
 
 /// The largest charge that Stripe accepts.
@@ -102,6 +103,31 @@ fn collected_cents(invoice: &Value) -> Option<i64> {
     let elsewhere = invoice["amount_paid_off_stripe"].as_i64().unwrap_or(0);
     let paid = invoice["amount_paid"].as_i64()?;
     Some(paid.saturating_sub(elsewhere.clamp(0, paid.max(0))))
+}
+
+/// Returns the part of a paid invoice that Stripe did not collect, because it was paid elsewhere or
+/// from the customer's credit balance. That balance may come from a payment that the ledger already
+/// has, so only the operator can credit this part.
+pub(super) fn uncollected(
+    invoice: &Value,
+    host: Did,
+) -> Result<Option<UncollectedInvoice>, WebhookError> {
+    let cents = |name: &str| invoice[name].as_i64().unwrap_or(0);
+    let total = cents("total").saturating_sub(cents("pre_payment_credit_notes_amount"));
+    let settled = total.max(cents("amount_paid"));
+    let rest = settled.saturating_sub(collected_cents(invoice).unwrap_or(settled));
+    if invoice["status"] != "paid" || rest <= 0 {
+        return Ok(None);
+    }
+    let Some(subscription) = payee(&subscription_details(invoice)["metadata"], host)? else {
+        return Ok(None);
+    };
+
+    Ok(Some(UncollectedInvoice {
+        subscription,
+        id: valid_id(invoice["id"].as_str())?,
+        amount: amount(invoice, Some(rest))?,
+    }))
 }
 
 /// Whether a dispute can still be won.

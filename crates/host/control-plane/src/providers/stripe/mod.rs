@@ -289,6 +289,8 @@ impl PaymentProvider for Stripe {
             ("line_items[0][quantity]", "1"),
             ("line_items[0][price_data][currency]", "usd"),
             ("line_items[0][price_data][unit_amount]", &cents),
+            // Even without a tax code. Otherwise Stripe may add tax to a monthly payment later.
+            ("line_items[0][price_data][tax_behavior]", "inclusive"),
             (
                 "line_items[0][price_data][product_data][name]",
                 &checkout.product,
@@ -311,7 +313,6 @@ impl PaymentProvider for Stripe {
             form.extend([
                 ("automatic_tax[enabled]", "true"),
                 ("tax_id_collection[enabled]", "true"),
-                ("line_items[0][price_data][tax_behavior]", "inclusive"),
                 ("line_items[0][price_data][product_data][tax_code]", code),
             ]);
         }

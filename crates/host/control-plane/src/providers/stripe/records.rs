@@ -85,14 +85,27 @@ impl Stripe {
         let disputes = self.list("disputes", disputes_since, None, Some).await?;
 
         for (path, status) in [("checkout/sessions", "complete"), ("invoices", "paid")] {
-            let credit = |paid: Value| {
-                events::is_settled(&paid).then(|| events::payment(&paid, host).transpose())?
+            let read = |paid: Value| {
+                let payment = events::is_settled(&paid).then(|| events::payment(&paid, host));
+                match (
+                    payment.unwrap_or(Ok(None)),
+                    events::uncollected(&paid, host),
+                ) {
+                    (Ok(None), Ok(None)) => None,
+                    (Ok(payment), Ok(rest)) => Some(Ok((payment, rest))),
+                    (Err(error), _) | (_, Err(error)) => Some(Err(error)),
+                }
             };
-            for transfer in self
-                .list(path, since, Some(("status", status)), credit)
+            for paid in self
+                .list(path, since, Some(("status", status)), read)
                 .await?
             {
-                records.add(transfer);
+                let Ok((payment, rest)) = paid else {
+                    records.invalid += 1;
+                    continue;
+                };
+                records.transfers.extend(payment);
+                records.uncollected.extend(rest);
             }
         }
 

@@ -1,11 +1,12 @@
-//! Each row of the books adds up, and one period's closing balance opens the next.
+//! Each row of the books adds up, the entries add up to the rows, and one period's closing balance
+//! opens the next.
 
 use std::collections::BTreeMap;
 
 use control_plane::wording::FormatNumber;
 use minca_hosting::billing::{Entry, Event, Money, Opening};
 use serde_json::{Value, json};
-use store::BackupState;
+use store::{AuditedCall, BackupState};
 
 use super::user::User;
 use super::world::{DAY, MB, START, World, now, priced};
@@ -15,11 +16,46 @@ pub(super) type Books = BTreeMap<String, [i64; 11]>;
 
 const DOLLAR: i64 = 1_000_000;
 
+const UNFINISHED: &str = "period_unfinished";
+
+/// The list of entries from the day of `from` until before the day of `to`.
+async fn entries(world: &World, from: u64, to: u64) -> Vec<BTreeMap<String, String>> {
+    let path = format!(
+        "books.csv?from={}&to={}&entries=true",
+        from.date(),
+        to.date()
+    );
+    let (status, csv) = world.try_admin("GET", &path, Value::Null).await;
+    assert_eq!(status, 200, "{csv}");
+    let mut reader = csv::Reader::from_reader(csv.as_bytes());
+    reader.deserialize().map(Result::unwrap).collect()
+}
+
 /// The books from the day of `from` until before the day of `to`. Checks every sum in them.
 pub(super) async fn books(world: &World, from: u64, to: u64) -> Books {
     let path = format!("books.csv?from={}&to={}", from.date(), to.date());
     let (status, csv) = world.try_admin("GET", &path, Value::Null).await;
     assert_eq!(status, 200, "{csv}");
+
+    let header: Vec<_> = csv.lines().next().unwrap().split(',').skip(1).collect();
+    let mut listed = Books::new();
+    for line in entries(world, from, to).await {
+        let sums = listed.entry(line["ledger"].clone()).or_default();
+        if line["ledger"] == UNFINISHED {
+            continue;
+        }
+        let name = format!("{}_microusd", line["kind"]);
+        let column = header.iter().position(|each| *each == name).unwrap();
+        assert_eq!(line["key"].is_empty(), line["kind"] == "storage");
+        assert!(line["kind"] != "storage" || sums[column] == 0, "{line:?}");
+        assert!(
+            (from.date()..to.date()).contains(&line["time_utc"]),
+            "{line:?}"
+        );
+        sums[column] += line["amount_microusd"].parse::<i64>().unwrap();
+    }
+    let is_unfinished = to - to % DAY > now();
+    assert_eq!(listed.contains_key(UNFINISHED), is_unfinished);
 
     let mut books = Books::new();
     let mut total = [0; 11];
@@ -36,9 +72,15 @@ pub(super) async fn books(world: &World, from: u64, to: u64) -> Books {
             owed[0] += row[0].max(0);
             owed[10] += row[10].max(0);
         }
+        if name != "total" {
+            let sums = listed.remove(name).unwrap_or_default();
+            assert_eq!(sums[1..10], row[1..10], "the entries of {name}");
+        }
         assert!(books.insert(name.to_owned(), row).is_none(), "{csv}");
     }
 
+    assert_eq!(listed, Books::new());
+    assert_eq!(books.remove(UNFINISHED).is_some(), is_unfinished);
     assert_eq!((books["total"], books["owed_to_customers"]), (total, owed));
     for index in [0, 10] {
         assert_eq!(
@@ -118,6 +160,91 @@ async fn the_books_split_charges_at_midnight_and_keep_an_erased_customer() {
 }
 
 #[tokio::test]
+async fn an_entry_has_its_key_and_a_credit_its_note_as_text() {
+    let mut world = World::start(priced()).await;
+    let user = User::new(1);
+    let payment = user.pay(&world, 20).await;
+    let path = format!("subscriptions/{}/credits", user.id());
+    // A busy log must not hide a note.
+    let other = AuditedCall {
+        at: now(),
+        actor: "ann".to_owned(),
+        call: "quota".to_owned(),
+        subject: Some(user.id().to_string()),
+        detail: None,
+    };
+    for (key, amount, note, status) in [
+        ("-1", "5", "=1+1, \"gift\" (key 2)", 200),
+        ("-1", "5", "a repeat", 200),
+        ("-1", "6", "refused", 409),
+        ("2", "-1", "bank transfer", 200),
+    ] {
+        let credit = json!({ "amount": amount, "key": key, "note": note });
+        assert_eq!(world.try_admin("POST", &path, credit).await.0, status);
+        for _ in 0..170 {
+            world.store().begin_audit_entry(&other).await.unwrap();
+        }
+    }
+
+    let listed = async |world: &World| -> Vec<String> {
+        let lines = entries(world, START, START + DAY).await;
+        let lines = lines.iter().filter(|line| line["ledger"] != UNFINISHED);
+        let names = ["kind", "key", "amount_microusd", "operator", "note"];
+        let fields = lines.map(|line| names.map(|name| line[name].as_str()).join("|"));
+        fields.collect()
+    };
+    assert_eq!(
+        listed(&world).await,
+        [
+            &format!("stripe_payments|card:{}|20000000||", payment.id),
+            "credits|credit:-1|5000000|bootstrap|'=1+1, \"gift\" (key 2)",
+            "credits|credit:2|-1000000|bootstrap|bank transfer",
+        ]
+    );
+
+    world.execute("DELETE FROM audit_log").await;
+    assert_eq!(listed(&world).await[2], "credits|credit:2|-1000000||");
+}
+
+#[tokio::test]
+async fn money_that_is_left_after_an_erasure_is_listed_and_exported() {
+    let mut world = World::start(priced()).await;
+    let mut erased = Vec::new();
+    for number in 1..=3 {
+        let user = User::sign_up(&mut world, number, 10, MB).await;
+        if number > 1 {
+            assert_eq!(world.erase(&user.id()).await.0, 200);
+            erased.push(user.id().to_string());
+        }
+    }
+    world.run_jobs().await;
+    erased.sort();
+
+    for filter in ["unused-balance", "deleted"] {
+        let listed = world.list(filter).await;
+        let ids: Vec<_> = listed.iter().map(|view| view["id"].clone()).collect();
+        assert_eq!(ids, erased);
+        assert_eq!(listed[0]["balance"], 10 * DOLLAR);
+        let rest = world.list(&format!("{filter}&after={}", erased[0])).await;
+        assert_eq!(rest, listed[1..]);
+    }
+
+    for (query, expected) in [
+        ("state=unused-balance".to_owned(), erased),
+        (
+            format!("q={}", User::new(1).address),
+            vec![User::new(1).id().to_string()],
+        ),
+    ] {
+        let path = format!("usage.csv?{query}");
+        let (_, csv) = world.try_admin("GET", &path, Value::Null).await;
+        let lines = csv.lines().skip(1);
+        let ids: Vec<_> = lines.filter_map(|line| line.split(',').next()).collect();
+        assert_eq!(ids, expected);
+    }
+}
+
+#[tokio::test]
 async fn a_ledger_may_span_pages_and_hold_an_imported_debt() {
     let world = World::start(priced()).await;
     let opening = Event::Opening(Opening {
@@ -167,7 +294,11 @@ async fn the_books_name_a_wrong_period_and_wait_for_a_restore() {
 
     for (query, status, text) in [
         ("from=+2027-03-01&to=2027-04-01+", 200, "\ntotal,0,"),
-        ("from=2027-03-01&to=2027-03-01", 422, "must be later than"),
+        (
+            "from=2027-03-01&to=2027-03-01",
+            422,
+            r#"value="2027-03-01""#,
+        ),
         (
             "from=2027-03-01&to=2027-04-31",
             422,

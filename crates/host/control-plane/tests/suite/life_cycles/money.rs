@@ -216,19 +216,69 @@ async fn a_suspended_space_and_a_space_without_a_pass_cost_nothing() {
 }
 
 #[tokio::test]
-async fn only_the_part_of_an_invoice_that_stripe_collected_is_credited() {
-    for (member, value, cents) in [
-        ("amount_paid_off_stripe", json!(0), 500),
-        ("amount_paid_off_stripe", json!(200), 300),
-        ("amount_paid_off_stripe", json!(500), 0),
-        ("paid_out_of_band", json!(true), 0),
+async fn the_part_of_an_invoice_that_stripe_did_not_collect_is_left_to_staff() {
+    let (world, user, checkout) = monthly_customer().await;
+    let cookie = world.log_in().await;
+    let is_shown = async || {
+        let headers = [("cookie", cookie.as_str())];
+        let overview = world.request(("GET", "/console"), &headers, String::new());
+        overview
+            .await
+            .1
+            .contains("could not credit 1 Stripe payment")
+    };
+
+    for (members, cents) in [
+        (json!({ "amount_paid_off_stripe": 0, "total": 500 }), 500),
+        (json!({ "amount_paid_off_stripe": 200 }), 300),
+        (json!({ "amount_paid_off_stripe": 500 }), 0),
+        (json!({ "paid_out_of_band": true }), 0),
+        // A credit balance pays all of it, or some.
+        (json!({ "total": 500, "amount_paid": 0 }), 0),
+        (json!({ "total": 500, "amount_paid": 150 }), 150),
     ] {
-        let (world, user, checkout) = monthly_customer().await;
-        let mut events = world.stripe.renew(&checkout).events;
-        events[0]["data"]["object"][member] = value;
-        world.deliver(&events).await;
-        assert_eq!(user.paid_cents(&world).await, 500 + cents);
+        let before = user.balance_cents(&world).await;
+        let payment = world.stripe.renew_with(&checkout, &members);
+        world.deliver(&payment.events).await;
+        assert_eq!(user.balance_cents(&world).await, before + cents);
+
+        let report = world.admin("POST", "reconcile", Value::Null).await;
+        assert_eq!(is_shown().await, cents < 500, "{members}");
+        for listed in report["uncollected_invoices"].as_array().unwrap() {
+            assert_eq!(listed["payment"], format!("card:{}", payment.id));
+            let path = format!("subscriptions/{}/credits", user.id());
+            let credit = json!({ "amount": listed["amount"], "key": listed["credit_key"] });
+            world.admin("POST", &path, credit).await;
+        }
+        world.reconcile().await;
+        assert!(!is_shown().await, "{members}");
+        assert_eq!(user.balance_cents(&world).await, before + 500, "{members}");
     }
+}
+
+#[tokio::test]
+async fn nobody_erases_without_knowing_that_stripe_was_not_asked() {
+    let mut world = World::start(priced()).await;
+    let user = User::customer(&mut world, 5).await;
+    let path = format!("subscriptions/{}/erasure", user.id());
+    let confirm = async |preview: &Value| {
+        let body = json!({ "confirmation": preview["confirmation"] });
+        world.try_admin("POST", &path, body).await
+    };
+
+    let asked = world.admin("GET", &path, Value::Null).await;
+    assert!(!asked.to_string().contains("could not ask Stripe"));
+    world.stripe.fail_with(Some(401));
+    let (status, text) = confirm(&asked).await;
+    assert!(
+        status == 503 && text.contains("could not ask Stripe"),
+        "{text}"
+    );
+
+    let unasked = world.admin("GET", &path, Value::Null).await;
+    assert!(unasked.to_string().contains("could not ask Stripe"));
+    world.stripe.fail_with(None);
+    assert_eq!(confirm(&unasked).await.0, 200);
 }
 
 #[tokio::test]

@@ -74,8 +74,9 @@ async fn the_filters_the_csv_and_the_totals_agree_with_each_subscription() {
                 view[date].as_u64().map(u64::date).unwrap_or_default()
             );
         }
+        assert_eq!(row["owed_usd"], "");
         assert_eq!(
-            row["owed_usd"],
+            row["quote_usd"],
             if state == "partly-offline" { "5" } else { "" }
         );
     }

@@ -29,7 +29,6 @@ async fn a_tax_code_changes_the_checkout_and_the_pages_but_not_the_ledger() {
             for (name, expected) in [
                 ("automatic_tax[enabled]", "true"),
                 ("tax_id_collection[enabled]", "true"),
-                ("line_items[0][price_data][tax_behavior]", "inclusive"),
                 (
                     "line_items[0][price_data][product_data][tax_code]",
                     "txcd_10701100",
@@ -37,6 +36,8 @@ async fn a_tax_code_changes_the_checkout_and_the_pages_but_not_the_ledger() {
             ] {
                 assert_eq!(value(name), is_taxed.then_some(expected), "{name}");
             }
+            let behavior = value("line_items[0][price_data][tax_behavior]");
+            assert_eq!(behavior, Some("inclusive"));
             assert_eq!(value("managed_payments[enabled]"), Some("false"));
         }
 

@@ -179,7 +179,7 @@ async fn the_export_has_one_row_per_subscription_across_pages() {
     assert_eq!(rows.len(), 521);
     assert!(rows.windows(2).all(|pair| pair[0][0] < pair[1][0]));
     let first = format!(
-        "{id},{},active,paid,1234,,7.25,0,2036-09-23,2026-09-26,active,,,",
+        "{id},{},active,paid,1234,,7.25,0,2036-09-23,2026-09-26,active,,,,",
         did(254)
     );
     assert_eq!(export.text.lines().nth(1), Some(first.as_str()));

@@ -148,6 +148,9 @@ enum AdminCommand {
         /// The first day after the period, such as 2027-04-01
         #[arg(long, value_name = "DATE")]
         to: String,
+        /// List the entries that add up to the rows: payments, refunds, credits and charges
+        #[arg(long)]
+        entries: bool,
         #[command(flatten)]
         csv: CsvArgs,
     },
@@ -338,11 +341,18 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
             let path = format!("/admin/usage.csv?allow_stale={allow_stale}");
             Ok(runner.client.download(Method::GET, &path, Stdout).await?)
         }
-        AdminCommand::Books { from, to, csv } => {
+        AdminCommand::Books {
+            from,
+            to,
+            entries,
+            csv,
+        } => {
             ensure!(!args.json, "the books are CSV");
             let [from, to] = [from, to].map(|date| url_encode(date));
             let stale = csv.allow_stale;
-            let path = format!("/admin/books.csv?from={from}&to={to}&allow_stale={stale}");
+            let path = format!(
+                "/admin/books.csv?from={from}&to={to}&entries={entries}&allow_stale={stale}"
+            );
             Ok(runner.client.download(Method::GET, &path, Stdout).await?)
         }
         AdminCommand::Top { by, count, .. } => {

@@ -49,8 +49,11 @@ fn summary(view: &SubscriptionView) -> String {
     if view.renews {
         out += "  renews monthly";
     }
-    if let Some(owed) = view.owed {
-        let _ = write!(out, "  owes {}", format_dollars(owed));
+    if let Some(debt) = view.debt {
+        let _ = write!(out, "  debt {}", format_dollars(debt));
+    }
+    if let Some(quote) = view.quote {
+        let _ = write!(out, "  quote to resume {}", format_dollars(quote));
     }
     if let Some(at) = view.offline_at {
         let _ = write!(out, "  offline from {}", format_date(at));
@@ -321,18 +324,24 @@ impl Render for ReconcileReport {
                 "\nHas a monthly payment that this Stripe account lacks: {id}"
             );
         }
-        if !self.uncertain_payments.is_empty() {
-            out.push_str(
-                "\nThe reference host may have counted these payments, so they were not credited. \
-                 Run a payment's command only if that host missed it:",
-            );
-        }
-        for each in &self.uncertain_payments {
-            let _ = write!(
-                out,
-                "\n{}: holdfast admin credit {} {} --key {}",
-                each.payment, each.subscription, each.amount, each.credit_key
-            );
+        let uncertain = "The reference host may have counted these payments, so they were not \
+            credited. Run a payment's command only if that host missed it:";
+        let uncollected = "These amounts were paid outside Stripe or from a credit balance there, so \
+            they were not credited. Run a command only if the ledger lacks that money:";
+        for (heading, payments) in [
+            (uncertain, &self.uncertain_payments),
+            (uncollected, &self.uncollected_invoices),
+        ] {
+            if !payments.is_empty() {
+                let _ = write!(out, "\n{heading}");
+            }
+            for each in payments {
+                let _ = write!(
+                    out,
+                    "\n{}: holdfast admin credit {} {} --key {}",
+                    each.payment, each.subscription, each.amount, each.credit_key
+                );
+            }
         }
         out
     }

@@ -92,6 +92,13 @@ impl Storage {
                 let cause = ReconcileReport::LACKS_PAYMENTS;
                 return Ok(Finding::Warn(format!("the {mode} key works, but {cause}")));
             }
+            if let Some(count @ 1..) = store.milestone(Milestone::UncreditedPayments).await? {
+                return Ok(Finding::Warn(format!(
+                    "the {mode} key works, but the host could not credit {}: run `holdfast admin \
+                     reconcile`",
+                    units::plural(count, "payment")
+                )));
+            }
             reconciled_at = store.milestone(Milestone::Reconciliation).await?;
         }
 
@@ -147,7 +154,8 @@ impl Storage {
         match untaxed {
             Some(0) => {}
             Some(count) => problems.push(format!(
-                "tax is off for {}: turn it on for each in Stripe, and run `holdfast admin reconcile`",
+                "tax is off for {}: in Stripe, first make the default tax behavior inclusive, or payers \
+                 may be charged more. Then turn tax on for each, and run `holdfast admin reconcile`",
                 units::plural(count, "monthly payment")
             )),
             None => problems.push(

@@ -67,6 +67,12 @@ pub(crate) async fn a_call_is_recorded_at_its_start_and_at_its_end(store: &Store
         pages.extend(page);
     }
     assert_eq!(pages, expected);
+
+    expected.retain(|entry| entry.call.subject.is_some());
+    expected.reverse();
+    let about = |after| store.audit_entries_about("did:key:somebody", after, 2);
+    assert_eq!(about(0).await.unwrap(), expected[..2]);
+    assert_eq!(about(expected[1].number).await.unwrap(), expected[2..]);
 }
 
 pub(crate) async fn audit_entries_older_than_a_year_are_pruned_by_new_ones(store: &Store) {

@@ -36,4 +36,17 @@ pub(crate) async fn ledgers_without_a_subscription_are_listed_with_their_state(s
     assert_eq!(page(Some(&keys[1])).await, keys[2..]);
     let state = store.ledger_state(&ids[0]).await.unwrap();
     assert_eq!(state, LedgerState::fold(entries));
+
+    super::ledger::pay(store, 1, "card:2", 100, 1_790_000_000)
+        .await
+        .unwrap();
+    let mut listed = store.balances(None, 2).await.unwrap();
+    let rest = store.balances(Some(listed[1].subscription), 9).await;
+    listed.extend(rest.unwrap());
+    assert_eq!(listed.len(), 4);
+    let left_over: Vec<_> = listed
+        .iter()
+        .filter_map(|each| Some((each.subscription, each.left_over?)))
+        .collect();
+    assert_eq!(left_over, ids.map(|id| (id, state)));
 }

@@ -349,6 +349,7 @@ async fn exercise_subscriptions(store: &Store, from: u32, count: u32) {
         assert!(store.subscription(&id(number)).await.unwrap().is_some());
         store.subscriptions_to_sweep(1, None, 3).await.unwrap();
         store.subscriptions_with_notice(None, 3).await.unwrap();
+        store.balances(None, 3).await.unwrap();
         store.subscriptions_with_renewal(None, 3).await.unwrap();
         store
             .pending_backups(None, 3, BackupFilter::WithoutDeletions)
@@ -434,6 +435,7 @@ async fn exercise_audit_log(store: &Store, count: u64) {
             .await
             .unwrap();
         store.audit_entries(Some(started), 5).await.unwrap();
+        store.audit_entries_about("a subject", 0, 5).await.unwrap();
     }
 }
 
@@ -772,7 +774,8 @@ fn migration_scans(table: &str) -> i64 {
         "files" | "outbox" | "recipients" => 4,
         "versions" | "passes" | "hosted_links" | "decisions" | "ledger_entries" => 3,
         "carry_spaces" | "reviews" | "usage_history" | "quota_notices" | "space_users" => 2,
-        "accepted_requests" | "audit_log" | "changed_passes" => 2,
+        "audit_log" => 3,
+        "accepted_requests" | "changed_passes" => 2,
         "payer_usage" | "waiting" | "deferred_spaces" => 2,
         "collections" | "accounts" | "notes" | "store_writers" => 2,
         _ => 1,

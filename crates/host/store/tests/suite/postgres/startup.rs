@@ -12,7 +12,7 @@ use crate::conformance::{AN_HOUR, host_space};
 use testkit::postgres_server::Server;
 
 /// The latest migration.
-const SCHEMA: i64 = 5;
+const SCHEMA: i64 = 6;
 
 async fn open_error(server: &Server) -> OpenError {
     Store::open_postgres(&options(server)).await.err().unwrap()

@@ -158,6 +158,17 @@ impl Simulation {
             assert_eq!(listed["state"], state, "{context}");
         }
 
+        if view.is_none() {
+            let id = life.user.id();
+            let ledger = self.world.store().ledger_state(&id).await.unwrap();
+            let unused = self.world.list("unused-balance").await;
+            assert_eq!(
+                unused.iter().any(|other| other["id"] == id.to_string()),
+                ledger.balance().amount(now()) > Money::ZERO,
+                "{context}"
+            );
+        }
+
         // A payer who starts again is a new customer.
         if let Some(view) = view.filter(|_| life.is_erased && !life.has_returned) {
             assert!(
@@ -232,18 +243,32 @@ impl Simulation {
         {
             assert_eq!(status["amountDue"], view["owed"], "{context}");
         }
-        let owed = view["owed"].as_i64();
+        let debt = view["balance"].as_i64().map(|balance| -balance);
         assert_eq!(
-            fact(&page, "Owes").map(str::to_owned),
-            owed.map(|owed| owed.dollars(2)),
+            view["debt"].as_i64(),
+            debt.filter(|debt| *debt > 0),
             "{context}"
         );
-        assert_eq!(
-            row["owed_usd"],
-            owed.map(|owed| Money::from_micros(owed).to_string())
-                .unwrap_or_default(),
+        assert!(
+            view["quote"].is_null() || view["quote"] == view["owed"],
             "{context}"
         );
+        for (field, name, column) in [
+            ("debt", "Debt", "owed_usd"),
+            ("quote", "Quote to resume", "quote_usd"),
+        ] {
+            let amount = view[field].as_i64();
+            let shown = amount.map(|amount| amount.dollars(2));
+            assert_eq!(fact(&page, name), shown.as_deref(), "{context}");
+            let exact = amount.map(|amount| Money::from_micros(amount).to_string());
+            assert_eq!(row[column], exact.unwrap_or_default(), "{context}");
+        }
+
+        // Each cause has one banner.
+        let banners = page.split("<p class=\"alert").skip(1);
+        let ended = banners.filter_map(|text| text.split_once("</p>"));
+        let ended = ended.filter(|(text, _)| text.contains("because it is not paid for"));
+        assert!(ended.count() <= 1, "{page}: {context}");
 
         for (field, name) in [
             ("paid_until", "Paid until"),
@@ -285,12 +310,12 @@ impl Simulation {
         let mut lengths = HashMap::new();
         for state in ServiceState::ALL.map(ServiceState::as_str) {
             let expected = rows.iter().filter(|row| row["state"] == state).count();
-            assert_eq!(
-                world.list(state).await.len(),
-                expected,
-                "{state}: seed {}",
-                self.seed
-            );
+            // Money that has outlived its subscription is listed as well.
+            let mut listed = world.list(state).await;
+            listed.retain(|view| {
+                state != "deleted" || rows.iter().any(|row| view["id"] == *row["subscription"])
+            });
+            assert_eq!(listed.len(), expected, "{state}: seed {}", self.seed);
             lengths.insert(state, expected);
         }
 

@@ -99,6 +99,10 @@ impl Simulation {
         for (paragraph, notice) in paragraphs.zip(notices) {
             assert_dates(paragraph, notice, &context);
         }
+        if state == ServiceState::Lapsed && notices.len() == 1 {
+            let date = view["delete_at"].as_u64().map(u64::long_date);
+            assert_eq!(fact(&page, "Data kept until"), date.as_deref(), "{context}");
+        }
         if let Some(dollars) = quoted_dollars(&page) {
             let payment = self
                 .world

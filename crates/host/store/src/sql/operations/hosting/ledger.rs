@@ -11,7 +11,7 @@ use store_macros::operation;
 use super::subscription_row::decode_ledger;
 use super::{reviews, subscriptions};
 use crate::error::{StoreError, StoreResult, corrupt};
-use crate::model::{BackupState, LedgerPosition, ListedEntry, Milestone, RecordKey};
+use crate::model::{BackupState, LedgerPosition, ListedBalance, ListedEntry, Milestone, RecordKey};
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::backup::records;
@@ -63,6 +63,10 @@ pub(crate) const ENTRIES: &str = "SELECT entry FROM ledger_entries WHERE id = $1
 
 pub(crate) const PAGE: &str = "SELECT entry, id, name FROM ledger_entries
     WHERE (id, name) > ($1, $2) ORDER BY id, name LIMIT $3";
+
+pub(crate) const BALANCE_PAGE: &str =
+    "SELECT state, id, (SELECT 1 FROM subscriptions s WHERE s.id = b.id) IS NULL
+    FROM balances b WHERE id > $1 ORDER BY id LIMIT $2";
 
 pub(crate) const BY_NAME: &str = "SELECT entry FROM ledger_entries WHERE id = $1 AND name = $2";
 
@@ -151,6 +155,17 @@ impl Store {
         limit: usize,
     ) -> StoreResult<Vec<ListedEntry>> {
         self.read_all(PAGE, &[&after.id, &after.name, &limit]).await
+    }
+
+    /// Returns at most `limit` ledgers with ids after `after`, ordered by id.
+    #[operation("maintenance")]
+    pub async fn balances(
+        &self,
+        after: Option<SubscriptionId>,
+        limit: usize,
+    ) -> StoreResult<Vec<ListedBalance>> {
+        let after = after.map(|id| id.to_string()).unwrap_or_default();
+        self.read_all(BALANCE_PAGE, &[&after, &limit]).await
     }
 
     /// Returns the stored state that a ledger's entries add up to, or the default state if the
@@ -365,6 +380,18 @@ impl FromRow for ListedEntry {
                 name: row.get(2)?,
             },
             entry: Entry::from_row(row)?,
+        })
+    }
+}
+
+impl FromRow for ListedBalance {
+    fn from_row(row: Row) -> StoreResult<ListedBalance> {
+        let is_left_over: bool = row.get(2)?;
+        Ok(ListedBalance {
+            subscription: row.get(1)?,
+            left_over: is_left_over
+                .then(|| LedgerState::from_row(row))
+                .transpose()?,
         })
     }
 }

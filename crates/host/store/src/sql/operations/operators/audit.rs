@@ -54,6 +54,10 @@ pub(crate) const PAGE: &str =
     "SELECT number, started_at, call, subject, detail, ended_at, error, actor
     FROM audit_log WHERE number < $1 ORDER BY number DESC LIMIT $2";
 
+pub(crate) const BY_SUBJECT: &str =
+    "SELECT number, started_at, call, subject, detail, ended_at, error, actor
+    FROM audit_log WHERE subject = $1 AND number > $2 ORDER BY number LIMIT $3";
+
 /// The audit log.
 impl Store {
     /// Records a call before it is executed and returns the entry's number. Also deletes a few
@@ -142,6 +146,17 @@ impl Store {
     ) -> StoreResult<Vec<AuditEntry>> {
         let before = before.unwrap_or(u64::MAX);
         self.read_all(PAGE, &[&before, &limit]).await
+    }
+
+    /// Returns at most `limit` entries about `subject` with numbers above `after`, oldest first.
+    #[operation("audit", name = "audit_entries")]
+    pub async fn audit_entries_about(
+        &self,
+        subject: &str,
+        after: u64,
+        limit: usize,
+    ) -> StoreResult<Vec<AuditEntry>> {
+        self.read_all(BY_SUBJECT, &[&subject, &after, &limit]).await
     }
 }
 
