@@ -53,8 +53,18 @@ async fn next_page(
     };
 
     let mut writer = csv::Writer::from_writer(Vec::new());
-    for (_, subscription, address) in &page {
-        writer.serialize((address.as_deref().map(as_text), subscription.to_string()))?;
+    for (_, subscription, recipient) in &page {
+        // A payer has agreed only to the host's own warnings.
+        if recipient
+            .as_ref()
+            .is_some_and(|known| known.progress.is_payer())
+        {
+            continue;
+        }
+        let address = recipient
+            .as_ref()
+            .map(|known| as_text(known.address.as_str()));
+        writer.serialize((address, subscription.to_string()))?;
     }
     Ok(Some((writer.into_inner()?, Some(*last))))
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use axum::extract::Query;
 use axum::{Extension, Json};
-use control_plane::wording::FormatNumber;
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
+use store::Role;
 use utoipa::{IntoParams, ToSchema};
 
 use super::error::AdminError;
@@ -15,7 +15,7 @@ use super::spaces::parse_space;
 use super::subscription_list::Selection;
 use super::subscriptions::parse_id;
 use super::suspensions::SUBSCRIPTION_PREFIX;
-use super::{AccountView, Admin, PAGE_SIZE, SubscriptionView};
+use super::{AccountView, Admin, MailView, PAGE_SIZE, SubscriptionView};
 
 /// An error names at most this many of the subscriptions that an ambiguous identifier matches.
 const LISTED_CANDIDATES: usize = 5;
@@ -24,7 +24,7 @@ const LISTED_CANDIDATES: usize = 5;
 const LISTED_ACCOUNTS: usize = 50;
 
 const HOSTS_OWN_DID: &str = "This is the host's own DID, which is the same for every user. Ask for \
-    the account's DID, a space id, a payment id or the reminder address.";
+    the subscription's id, a space id, a payment id or the reminder address.";
 
 /// Everything that an identifier matches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -41,6 +41,9 @@ pub struct SearchView {
     pub admitted_accounts: Vec<AccountView>,
     /// What else the host knows of the identifier, such as that it was erased, in sentences.
     pub remarks: Vec<String>,
+    /// The latest reminders about the deleted subscription, if exactly one matches. Newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mails: Vec<MailView>,
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -99,7 +102,8 @@ impl Admin {
             }
             if is_match {
                 remarks.retain(|remark| remark != HOSTS_OWN_DID);
-                found.remarks = remarks;
+                found.remarks.extend(remarks);
+                Box::pin(self.explain_former(text, &mut found)).await?;
                 return Ok(found);
             }
         }
@@ -109,7 +113,24 @@ impl Admin {
         })
     }
 
-    /// Says that `id` was erased, or is the host's. `is_known` is whether the search found it.
+    /// Adds the history of the deleted subscription that a search for `text` has found.
+    async fn explain_former(&self, text: &str, found: &mut SearchView) -> Result<(), AdminError> {
+        let [id] = &found.former_subscriptions[..] else {
+            return Ok(());
+        };
+        let id = parse_id(id)?;
+        if parse_id(text).is_err() {
+            found
+                .remarks
+                .extend(self.explain_deletion(&id, None).await?);
+        }
+
+        let recipients = self.service()?.recipients_of(&id).await?;
+        found.mails = MailView::list(&recipients, self.operator.role >= Role::Support);
+        Ok(())
+    }
+
+    /// Says that `id` was deleted, or is the host's. `is_known` is whether the search found it.
     async fn remark(
         &self,
         id: &SubscriptionId,
@@ -118,16 +139,8 @@ impl Admin {
         if self.store.subscription_revision(id).await?.is_some() {
             return Ok(None);
         }
-        if let Some(at) = self.store.deleted_at(id, (self.clock)()).await? {
-            let subject = match id {
-                SubscriptionId::Account(did) => format!("The subscription {did}"),
-                SubscriptionId::Space(space) => format!("The space {space}"),
-            };
-            return Ok(Some(format!(
-                "{subject} was erased on {}. The audit log names the operator, unless the \
-                 retention period had ended.",
-                at.date()
-            )));
+        if let Some(cause) = self.explain_deletion(id, None).await? {
+            return Ok(Some(cause));
         }
         Ok((!is_known && self.is_host(id).await).then(|| HOSTS_OWN_DID.to_owned()))
     }
@@ -160,7 +173,8 @@ impl Admin {
         match parse_id(search.text) {
             Ok(id) => {
                 if self.store.subscription_revision(&id).await?.is_none()
-                    && !self.store.ledger_entries(&id).await?.is_empty()
+                    && !(self.store.ledger_entries(&id).await?.is_empty()
+                        && self.store.recipients_of(&id).await?.is_empty())
                 {
                     found.former_subscriptions.push(id.to_string());
                 }
@@ -171,7 +185,18 @@ impl Admin {
             }
         }
 
-        let ids = self.by_address_or_payment(search.text).await?;
+        let mut ids = self.by_address_or_payment(search.text).await?;
+        let mut paid_for = self.service()?.find_by_payer(search.text).await?;
+        paid_for.retain(|id| !ids.contains(id));
+        found.remarks.extend(paid_for.iter().map(|id| {
+            format!(
+                "This address was only given at a checkout for {id}. It does not prove who holds \
+                 that subscription."
+            )
+        }));
+        ids.extend(paid_for);
+        ids.sort_by_cached_key(ToString::to_string);
+
         if ids.is_empty() {
             found.subscriptions = self.list(search, limit).await?;
         }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use store::{StoreError, Usage};
 use utoipa::ToSchema;
 
-use super::DiagnosisView;
+use super::{DiagnosisView, MailView};
 
 /// A subscription's summary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -253,6 +253,12 @@ pub struct SubscriptionDetails {
     /// `support` or `admin`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reminder_addresses: Option<Vec<String>>,
+    /// Likewise the addresses that were given at a checkout. They get warnings, but prove nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub payer_addresses: Vec<String>,
+    /// The latest reminders to its addresses, newest first. Only that response has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mails: Vec<MailView>,
 }
 
 /// A tenant's use of its limits.

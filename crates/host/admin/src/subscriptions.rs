@@ -17,6 +17,7 @@ use super::Admin;
 use super::audit_writer::AuditEvent;
 use super::decisions::not_backed_up;
 use super::error::AdminError;
+use super::history::MailView;
 use super::spaces::parse_space;
 use super::subscription_views::{
     LimitsView, QuotaState, SubscriptionDetails, SubscriptionView, UsageView,
@@ -272,6 +273,8 @@ impl Admin {
             subscription: SubscriptionView::load(service, &found, now).await?,
             diagnosis: None,
             reminder_addresses: None,
+            payer_addresses: Vec::new(),
+            mails: Vec::new(),
         })
     }
 
@@ -284,9 +287,26 @@ impl Admin {
     ) -> Result<SubscriptionDetails, AdminError> {
         let mut details = self.details(id).await?;
         let subscription = self.require_subscription(id).await?;
+        if subscription.data_deleted_at().is_some() {
+            let cause = self.explain_deletion(id, Some(&subscription)).await?;
+            details.subscription.remarks.extend(cause);
+        }
         details.diagnosis = Some(self.diagnose(&subscription, &details).await?);
-        if self.operator.role >= Role::Support {
-            details.reminder_addresses = Some(self.service()?.addresses_of(id).await?);
+
+        let recipients = self.service()?.recipients_of(id).await?;
+        let shows_addresses = self.operator.role >= Role::Support;
+        details.mails = MailView::list(&recipients, shows_addresses);
+        if shows_addresses {
+            let addresses = |is_payer: bool| {
+                let matching = recipients
+                    .iter()
+                    .filter(|each| each.progress.is_payer() == is_payer);
+                matching
+                    .map(|each| each.address.as_str().to_owned())
+                    .collect()
+            };
+            details.reminder_addresses = Some(addresses(false));
+            details.payer_addresses = addresses(true);
         }
         Ok(details)
     }

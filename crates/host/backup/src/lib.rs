@@ -59,7 +59,7 @@ pub use name_check::{are_names_checked, check_names, record_bucket_location};
 pub use progress::{RestorePhase, RestoreProgress, RestoreStatus};
 pub use records::{
     Backup, FailedRecord, LedgerScope, Recipient, RecordCounts, RecordMode, RecordPass, Records,
-    encrypt_document,
+    SentMail, encrypt_document,
 };
 pub use restore::{
     CopyReport, Migration, MigrationReport, ReferenceBilling, ReferenceDatabase, ReferenceError,

@@ -12,6 +12,8 @@ use backup::{Recipient, encrypt_document};
 use jobs::Error;
 use minca_hosting::billing::Money;
 use minca_hosting::document::BucketSecret;
+use minca_hosting::reader::Reader;
+use minca_hosting::reminder::Progress;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
@@ -33,6 +35,9 @@ const VIEWER_LABEL: &str = "payment link viewer";
 const PAGE_LABEL: &str = "subscription page";
 const CONFIRMATION_LABEL: &str = "reminder confirmation";
 const CHECKOUT_LABEL: &str = "payment link checkout";
+
+/// Ends the request in a confirmation link if the address was given at a checkout.
+const PAYER_MARK: &str = " payer";
 
 /// The cookie that keeps the token `v` in the subscriber's browser during a checkout.
 const VIEWER_COOKIE: &str = "holdfast_viewer=";
@@ -138,10 +143,14 @@ pub(crate) fn shareable_query(id: &SubscriptionId, secret: &BucketSecret) -> Res
 /// `now`, in seconds since 1970.
 pub(crate) fn mail_query(
     id: &SubscriptionId,
-    recipient: &ContentId,
+    (recipient, reader): (&ContentId, Reader),
     now: u64,
     secret: &BucketSecret,
 ) -> Result<String, Error> {
+    if reader != Reader::Subscriber {
+        return shareable_query(id, secret);
+    }
+
     let viewer = Holder {
         recipient: *recipient,
         expires_at: now.saturating_add(VIEWER_TOKEN_DAYS * 86_400),
@@ -220,8 +229,13 @@ pub(crate) fn seal_request(
     secret: &BucketSecret,
 ) -> Result<String, Error> {
     let address = recipient.address.as_str();
+    let mark = if recipient.progress.is_payer() {
+        PAYER_MARK
+    } else {
+        ""
+    };
     let text = format!(
-        "{expires_at} {} {} {address}",
+        "{expires_at} {} {} {address}{mark}",
         recipient.source, recipient.subscription
     );
     seal(CONFIRMATION_LABEL, &text, secret)
@@ -235,14 +249,20 @@ pub(crate) fn open_request(
     now: u64,
 ) -> Option<(ContentId, Recipient)> {
     let (_, text) = open_unexpired(CONFIRMATION_LABEL, token, now, secret)?;
-    let [source, subscription, address] = text.split(' ').collect::<Vec<_>>()[..] else {
+    let of_payer = text.strip_suffix(PAYER_MARK);
+    let fields: Vec<_> = of_payer.unwrap_or(&text).split(' ').collect();
+    let [source, subscription, address] = fields[..] else {
         return None;
     };
-    let recipient = Recipient::new(
+
+    let mut recipient = Recipient::new(
         SubscriptionId::parse(subscription).ok()?,
         address.to_owned().try_into().ok()?,
         source.to_owned(),
     );
+    if of_payer.is_some() {
+        recipient.progress = Progress::of_payer();
+    }
     Some((ContentId::of(&base64url::decode(token).ok()?), recipient))
 }
 

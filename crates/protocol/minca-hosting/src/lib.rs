@@ -22,6 +22,7 @@
 //! - [`offline`] prices the time that retained spaces were offline.
 //! - [`debits`] tracks the payments that settle late.
 //! - [`reminder`] decides which email is due, also about an account's [`actions`].
+//! - [`reader`] decides what a page or a mail may reveal to whom.
 //! - [`status`] builds signed status reports, and [`document`] encodes subscription backups.
 //! - [`migration`] converts the reference host's balances.
 //! - [`billing`] has the prices, prepaid balances and their ledgers (08 §18).
@@ -57,6 +58,6 @@ pub mod wallet;
 pub use auth::{replay, request};
 pub use carry::{attach, carry_space};
 pub use subscription::{
-    actions, commitments, debits, document, lifecycle, policy, pool, references, retention,
+    actions, commitments, debits, document, lifecycle, policy, pool, reader, references, retention,
     self_funded, standing, status, wording,
 };

@@ -18,8 +18,9 @@ use crate::commitments::Rise;
 use crate::constants::DAY;
 use crate::lifecycle::{Lifecycle, Renewal};
 use crate::policy::Policy;
+use crate::reader::Reader;
 use crate::retention::{Cause, Notice};
-use crate::subscription::{Plan, State, Subscription};
+use crate::subscription::{Plan, State, Subscription, SubscriptionId};
 
 /// How long a confirmation link is valid.
 pub const CONFIRMATION_TTL_SECONDS: u64 = 2 * DAY;
@@ -220,6 +221,9 @@ pub struct Progress {
     /// Whether the subscription has yet to record this address as an action.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_unannounced: bool,
+    /// Whether the address comes from a checkout, and not from the account's device.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_payer: bool,
 }
 
 /// The next action for one address.
@@ -271,18 +275,40 @@ impl Progress {
         }
     }
 
+    /// A new address that was given at a checkout.
+    pub fn of_payer() -> Progress {
+        Progress {
+            is_payer: true,
+            ..Progress::default()
+        }
+    }
+
+    /// Whether the address was given at a checkout, and so proves nothing.
+    pub fn is_payer(&self) -> bool {
+        self.is_payer
+    }
+
+    /// What the address may learn about its subscription `id`.
+    pub fn reader(&self, id: &SubscriptionId) -> Reader {
+        Reader::of(id, !self.is_payer)
+    }
+
     /// The actions that the address must be told of at `now`.
     pub fn new_actions<'a>(
         &'a self,
         lifecycle: &'a Lifecycle,
         now: u64,
     ) -> impl Iterator<Item = &'a Action> {
-        let completed = lifecycle.completed_actions(now);
+        let completed = lifecycle.completed_actions(now).filter(|_| !self.is_payer);
         completed.filter(|action| self.known_actions.iter().all(|key| key != action.key()))
     }
 
-    /// Whether the address has received the final warning about `notice`.
+    /// Whether the address has received the final warning about `notice`, or gets none.
     pub fn is_warned_of(&self, notice: &Notice) -> bool {
+        if self.is_payer && !Reader::Payer.hears_of(notice.cause) {
+            return true;
+        }
+
         let mut warnings = self.warnings.iter();
         warnings.any(|(told, urgency)| told.covers(notice.ending()) && *urgency == Urgency::Final)
     }
@@ -352,6 +378,7 @@ impl Progress {
                         orphaned_at: Some(now),
                         known_actions: self.known_actions.clone(),
                         is_unannounced: self.is_unannounced,
+                        is_payer: self.is_payer,
                         ..Progress::default()
                     };
                     let reminder = Reminder {
@@ -375,7 +402,9 @@ impl Progress {
         }
 
         let lifecycle = &subscription.lifecycle;
-        let notices: Vec<Notice> = lifecycle.retention.notices().collect();
+        let reader = self.reader(&subscription.id);
+        let mut notices: Vec<Notice> = lifecycle.retention.notices().collect();
+        notices.retain(|notice| reader.hears_of(notice.cause));
         let balance = low_balance(subscription, policy, now);
         let (stage, is_stage_due) = self.next_stage(subscription, balance, policy, now);
         let is_failing = lifecycle.renewals.iter().any(|renewal| renewal.is_failing);
@@ -398,7 +427,7 @@ impl Progress {
             self.rise_at != Some(rise.at) && rise.affects(subscription, bytes, policy)
         });
         let actions = || self.new_actions(lifecycle, now);
-        let mut reminder = Reminder {
+        let mut reminder = reader.restrict_reminder(Reminder {
             rise,
             has_new_address: actions().any(|action| action.cancelled.is_none()),
             has_cancellation: actions().any(|action| action.cancelled.is_some()),
@@ -413,7 +442,7 @@ impl Progress {
             notice: None,
             is_closer: false,
             is_renewal_failing: is_failing && lifecycle.left_at.is_none(),
-        };
+        });
 
         let mut warnings = Vec::new();
         for notice in &notices {
@@ -437,9 +466,10 @@ impl Progress {
         let has_news = (reminder.is_renewal_failing && !self.is_renewal_failing)
             || (reminder.is_renewal_paused && !self.is_renewal_paused)
             || reminder.is_payment_short
-            || failure.is_some()
-            || rise.is_some()
-            || actions().next().is_some()
+            || reminder.failed_payment.is_some()
+            || reminder.rise.is_some()
+            || reminder.has_new_address
+            || reminder.has_cancellation
             || reminder.outcome.is_some();
         let is_limited = reminder.is_slowed || reminder.is_full;
         let is_due = is_stage_due || has_news || is_limited || reminder.notice.is_some();
@@ -472,6 +502,7 @@ impl Progress {
                 .map(|action| action.key().to_owned())
                 .collect(),
             is_unannounced: false,
+            is_payer: self.is_payer,
         };
 
         if is_due {

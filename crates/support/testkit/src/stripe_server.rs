@@ -209,6 +209,13 @@ impl StripeServer {
         text(&session["url"])
     }
 
+    /// Types an email address into the page at the URL `checkout`, before paying on it.
+    pub fn enter_address(&self, checkout: &str, address: &str) {
+        let mut account = self.account();
+        let (session, _) = account.sessions.get_mut(checkout).unwrap();
+        session["customer_details"] = json!({ "email": address });
+    }
+
     /// Pays on the page at the URL `checkout`.
     pub fn complete(&self, checkout: &str) -> Payment {
         self.account().complete(checkout)
@@ -727,7 +734,7 @@ impl Account {
             }
             return Some(self.with_invoice(&subscription, &params));
         }
-        if let Some(id) = path.strip_prefix("/v1/checkout/sessions/") {
+        if let Some(id) = retrieved_id(path) {
             return Some(self.with_invoice(self.find(id)?, &params));
         }
 
@@ -832,12 +839,12 @@ async fn serve(
     } else {
         &mut *account
     };
-    let renewal = uri.path().strip_prefix("/v1/subscriptions/");
+    let object = retrieved_id(uri.path());
     let tax_code = uri.path().strip_prefix("/v1/tax_codes/");
     let status = match failure {
         Some(status) => status,
         None if !is_authorized => StatusCode::UNAUTHORIZED,
-        None if renewal.is_some_and(|id| account.find(id).is_none())
+        None if object.is_some_and(|id| account.find(id).is_none())
             || tax_code.is_some_and(|code| code != TAX_CODE) =>
         {
             let error = json!({ "type": "invalid_request_error", "code": "resource_missing" });
@@ -854,6 +861,16 @@ async fn serve(
 
 /// The only tax code that the stand-in knows.
 const TAX_CODE: &str = "txcd_10701100";
+
+/// The id in the path of a request for one stored object.
+fn retrieved_id(path: &str) -> Option<&str> {
+    let (list, id) = path.strip_prefix("/v1/")?.rsplit_once('/')?;
+    matches!(
+        list,
+        "subscriptions" | "checkout/sessions" | "charges" | "invoices"
+    )
+    .then_some(id)
+}
 
 fn charge_id(intent: &str) -> String {
     intent.replace("pi_", "ch_")

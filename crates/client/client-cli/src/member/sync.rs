@@ -122,12 +122,38 @@ pub(super) async fn sync(client: Client, args: &SyncArgs, out: Output<'_>) -> Re
     match outcomes.iter().filter(has_failed).count() {
         0 if is_incomplete => bail!("the sync is incomplete: see the messages above"),
         0 => Ok(()),
-        failed => bail!(
-            "{failed} of {} syncs failed. A host's support finds this account as {}",
-            outcomes.len(),
-            client.account().did()
-        ),
+        failed => {
+            let urls = outcomes.iter().filter(has_failed);
+            let urls: Vec<_> = urls.filter_map(|outcome| outcome.url.as_deref()).collect();
+            let ids = describe_for_support(&client, &urls);
+            bail!("{failed} of {} syncs failed. {ids}", outcomes.len())
+        }
     }
+}
+
+/// Names the account's subscription at each host with one of the node URLs `failed`. Its id leads
+/// to the ledger even after a deletion, when the host has forgotten the account's DID.
+fn describe_for_support(client: &Client, failed: &[&str]) -> String {
+    let mut hosts = client.hosts().list().unwrap_or_default();
+    hosts.retain(|host| {
+        let key = host.host.to_string();
+        failed.is_empty() || failed.iter().any(|url| url.contains(&key))
+    });
+    if hosts.is_empty() {
+        return format!(
+            "A host's support finds this account as {}",
+            client.account().did()
+        );
+    }
+
+    let sentences = hosts.iter().map(|host| {
+        let id = host.subscription_key().did();
+        format!(
+            "The support of {} finds this subscription as {id}",
+            host.url
+        )
+    });
+    sentences.collect::<Vec<_>>().join(". ")
 }
 
 fn print_outcome(client: &Client, outcome: &SyncOutcome, out: Output<'_>) -> Result<()> {

@@ -193,7 +193,7 @@ impl State {
         let now = (admin.clock)();
         let Some(subscription) = admin.store.subscription(&id).await? else {
             let text = match admin.store.deleted_at(&id, now).await? {
-                Some(_) => "The subscription is erased.",
+                Some(_) => "The subscription no longer exists.",
                 None => "The host has no such subscription.",
             };
             return Ok(State {

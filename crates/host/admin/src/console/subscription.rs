@@ -17,7 +17,7 @@ use super::plot::Plot;
 use super::subject::{Part, Subject};
 use super::subscription_form::suspension_target;
 use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate, subscriptions};
-use crate::{DiagnosisView, LimitsView, StatementView, SubscriptionView, UsageView};
+use crate::{DiagnosisView, LimitsView, MailView, StatementView, SubscriptionView, UsageView};
 
 /// The page lists this many spaces, unless the operator asks for all of them.
 const LISTED_SPACES: usize = 10;
@@ -55,6 +55,8 @@ struct SubscriptionPage {
     unlisted_spaces: u64,
     /// `None` if the operator's role may not see them.
     reminder_addresses: Option<Vec<String>>,
+    payer_addresses: Vec<String>,
+    mails: Vec<MailView>,
     /// The note on the admission of the account that the subscription names.
     admission_note: Option<String>,
     /// Whether the subscription itself is suspended, as opposed to its account. For a self-funded
@@ -127,6 +129,8 @@ impl SubscriptionPage {
             unlisted_spaces: (space_count - diagnosis.spaces.len()) as u64,
             diagnosis,
             reminder_addresses: details.reminder_addresses,
+            payer_addresses: details.payer_addresses,
+            mails: details.mails,
             admission_note,
             has_own_suspension: admin.store.is_suspended(&suspension_target(*id)).await?,
             suspended_account: suspended_account.map(|did| did.to_string()),

@@ -74,7 +74,7 @@ pub use history::Backup;
 pub(crate) use history::{escape, random};
 pub use kind::RecordMode;
 pub use pass::{RecordCounts, RecordPass};
-pub use recipient_document::{Recipient, encrypt_document};
+pub use recipient_document::{Recipient, SentMail, encrypt_document};
 pub(crate) use recipients::parse_reference_token;
 pub use recovery::LedgerScope;
 pub(crate) use recovery::RecordRecovery;

@@ -12,6 +12,9 @@ use store::RecipientRow;
 /// failed.
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
+/// How many mails a recipient remembers. A lapse and its deletion take about eight.
+const MAX_MAILS: usize = 20;
+
 /// A confirmed email address that receives the reminders of one subscription.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Recipient {
@@ -22,6 +25,20 @@ pub struct Recipient {
     pub source: String,
     pub revision: u64,
     pub progress: Progress,
+    /// Its latest mails, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mails: Vec<SentMail>,
+}
+
+/// A reminder that the SMTP server has answered.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SentMail {
+    /// In seconds since 1970.
+    pub at: u64,
+    pub subject: String,
+    /// Whether the server reported that the mailbox does not exist.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_bounced: bool,
 }
 
 /// A request for reminders, in the format of the protocol's reference implementation.
@@ -44,7 +61,17 @@ impl Recipient {
             source,
             revision: 0,
             progress: Progress::default(),
+            mails: Vec::new(),
         }
+    }
+
+    /// Remembers `mail`. It replaces a bounce of the same mail, which is tried again daily.
+    pub fn record_mail(&mut self, mail: SentMail) {
+        self.mails
+            .pop_if(|last| last.has_bounced && last.subject == mail.subject);
+        self.mails.push(mail);
+        self.mails
+            .drain(..self.mails.len().saturating_sub(MAX_MAILS));
     }
 
     /// Decrypts the document of recipient `id`.
@@ -73,12 +100,22 @@ impl Recipient {
         ContentId::from_digest(secret.keyed_hash(&format!("address {}", address.as_str())))
     }
 
+    /// Like [`Recipient::address_key`], for an address that was given at a checkout. It has another
+    /// key, so that no lookup of a subscriber's address finds it.
+    pub fn payer_key(address: &EmailAddress, secret: &BucketSecret) -> ContentId {
+        ContentId::from_digest(secret.keyed_hash(&format!("payer {}", address.as_str())))
+    }
+
     /// Builds the database row of recipient `id`, whose encrypted document is `sealed`.
     pub fn to_row(&self, id: ContentId, sealed: Vec<u8>, secret: &BucketSecret) -> RecipientRow {
         RecipientRow {
             id,
             unsubscribe_key: ContentId::of(self.unsubscribe_token(secret).as_bytes()),
-            address_key: Recipient::address_key(&self.address, secret),
+            address_key: if self.progress.is_payer() {
+                Recipient::payer_key(&self.address, secret)
+            } else {
+                Recipient::address_key(&self.address, secret)
+            },
             subscription: self.subscription,
             source: self.source.clone(),
             revision: self.revision,

@@ -21,7 +21,6 @@ use tokio::sync::Semaphore;
 use super::self_funded::is_space_request;
 use crate::billing::{Cashier, NextStep, RateLimits, Source, SubscriptionService};
 use crate::http::{ApiError, public_json};
-use crate::mail::Purpose;
 use crate::providers::smtp::parse_address;
 use crate::settings::Settings;
 
@@ -220,7 +219,7 @@ impl Handler {
         let stored = service.store.subscription(&id).await?;
         let is_offered = matches!(id, SubscriptionId::Account(_))
             || service.policy().allows_space(stored.as_ref());
-        let request = service.mail_request(Purpose::Confirmation, client);
+        let request = service.mail_request(client);
         let Some(request) = request.filter(|_| is_offered) else {
             let message = "this host sends no reminders";
             return Err(ApiError::new(StatusCode::NOT_FOUND, message));

@@ -154,8 +154,9 @@ impl Handler {
             }
             if is_account && service.sends_reminders() {
                 let addresses = service.notices().progress_of_addresses(&id).await?;
-                status.has_reminders =
-                    Some(addresses.iter().any(|address| !address.is_unreachable()));
+                // A payer's address may be someone else's.
+                let mut own = addresses.iter().filter(|address| !address.is_payer());
+                status.has_reminders = Some(own.any(|address| !address.is_unreachable()));
             }
         }
         if subscription.is_none() || !is_account {

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::handler::{Handler, read_body};
 use crate::billing::provider_failure;
 use crate::http::ApiError;
-use crate::providers::payments::{Webhook, WebhookError};
+use crate::providers::payments::{Transfer, Webhook, WebhookError};
 
 /// The body limit for a webhook. The provider also sends events about the operator's other
 /// products, which may be large.
@@ -44,7 +44,7 @@ impl Handler {
 
         let (outcome, result) = match provider.read_webhook(&webhook).await {
             Ok(None) => ("ignored", Ok(())),
-            Ok(Some(transfer)) => match self.cashier.apply_transfer(&transfer).await {
+            Ok(Some(transfer)) => match self.apply_webhook(&transfer).await {
                 Ok(true) => ("applied", Ok(())),
                 Ok(false) => ("duplicate", Ok(())),
                 Err(error) => ("failed", Err(error)),
@@ -68,5 +68,18 @@ impl Handler {
             metrics.record_webhook(outcome);
         }
         result.map(|()| json!({ "received": true }).to_string())
+    }
+
+    /// Returns whether the ledger has changed. The money comes first, so mail never delays it.
+    async fn apply_webhook(&self, transfer: &Transfer) -> Result<bool, ApiError> {
+        let is_new = self.cashier.apply_transfer(transfer).await?;
+        if let Some(payer) = &transfer.payer {
+            let queue = self.service.mail_queue();
+            Box::pin(queue.add_payer(payer)).await.map_err(|error| {
+                tracing::warn!(%error, "could not queue the mail to a payer");
+                ApiError::unavailable()
+            })?;
+        }
+        Ok(is_new)
     }
 }

@@ -23,6 +23,10 @@ use crate::links::{PAY_PATH, RETURN_PATH};
 use crate::providers::payments::{Checkout, ProviderError, RenewalChange, Transfer};
 use crate::settings::Settings;
 
+/// What a checkout page says if the host will ask its payer.
+const MAIL_NOTE: &str = "After you pay, the host sends one email to this address. If you confirm it, \
+    the host warns you before hosting ends or data is deleted.";
+
 /// What the payer does next.
 pub(crate) enum NextStep {
     /// Opens the checkout page at this URL.
@@ -440,6 +444,9 @@ impl Cashier {
                 ),
             ),
         };
+        // Only an account's device can request its checkout in an app.
+        let asks_payer =
+            matches!(source, Source::App) && self.service.mail_queue().lacks_address(&id).await?;
         let checkout = Checkout {
             host: self.host,
             subscription: id,
@@ -447,6 +454,7 @@ impl Cashier {
             opened_at: (self.service.clock)(),
             product: format!("{product} at {}", settings.name),
             note,
+            mail_note: asks_payer.then_some(MAIL_NOTE),
             offer: quote.offer.as_ref().map(|(amount, _)| *amount),
             success_url,
             cancel_url,

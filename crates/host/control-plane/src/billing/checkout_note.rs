@@ -110,10 +110,11 @@ fn second_renewal_note(
     };
     let amount = renewal.amount;
     Ok(Some(match subscription.id {
-        SubscriptionId::Space(_) if !renewal.is_working() => return Ok(None),
-        SubscriptionId::Space(_) => format!(
-            "Someone already pays ${amount} a month for this space. Your payment is added to that."
-        ),
+        // Anyone can open this page, so it says no more than `renews` in the space's status.
+        SubscriptionId::Space(_) if !subscription.lifecycle.renews() => return Ok(None),
+        SubscriptionId::Space(_) => {
+            "Someone already pays monthly for this space. Your payment is added to that.".to_owned()
+        }
         SubscriptionId::Account(_) if amount == request.amount && renewal.is_confirmed() => {
             let message = format!(
                 "this subscription already renews with ${amount} a month: choose another amount to \

@@ -39,7 +39,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::http::ApiError;
-use crate::mail::{MailRequest, Mailer, Purpose};
+use crate::mail::{MailQueue, MailRequest, Mailer};
 use crate::metrics::BillingMetrics;
 use crate::providers::chain::Chain;
 use crate::providers::payments::PaymentProvider;
@@ -328,15 +328,22 @@ impl SubscriptionService {
         }
     }
 
-    /// Starts a request by `client` for a mail. Returns `None` if the host sends no mail.
-    pub(crate) fn mail_request(&self, purpose: Purpose, client: AddressKey) -> Option<MailRequest> {
-        Some(MailRequest {
+    /// The mails that pages have promised.
+    pub fn mail_queue(&self) -> MailQueue {
+        MailQueue {
             store: Arc::clone(&self.store),
             secret: Arc::clone(&self.secret),
-            mailer: self.mailer.clone()?,
+            mailer: self.mailer.clone(),
             metrics: self.metrics.clone(),
             clock: self.clock,
-            purpose,
+        }
+    }
+
+    /// Starts a request by `client` for a mail. Returns `None` if the host sends no mail.
+    pub(crate) fn mail_request(&self, client: AddressKey) -> Option<MailRequest> {
+        Some(MailRequest {
+            mailer: self.mailer.clone()?,
+            queue: self.mail_queue(),
             client,
         })
     }

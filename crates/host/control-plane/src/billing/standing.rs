@@ -1,5 +1,6 @@
 //! Builds a subscription's [`Standing`].
 
+use minca_hosting::reader::Reader;
 use minca_hosting::standing::Standing;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::StoreError;
@@ -39,6 +40,16 @@ impl Standings<'_> {
         }
 
         Ok(standing)
+    }
+
+    /// Like [`Standings::of`], with only what `reader` may learn. Pages and mails use this.
+    pub(crate) async fn for_reader(
+        &self,
+        reader: Reader,
+        subscription: &Subscription,
+        now: u64,
+    ) -> Result<Standing, StoreError> {
+        Ok(reader.restrict_standing(Box::pin(self.of(subscription, now)).await?))
     }
 
     /// Like [`Standings::of`], without `amount_due` and `pending`, which cost the most queries.

@@ -46,14 +46,30 @@ impl SubscriptionService {
         Ok(ids)
     }
 
-    /// Returns a subscription's confirmed reminder addresses, without those whose rows are
-    /// unreadable.
-    pub async fn addresses_of(&self, id: &SubscriptionId) -> Result<Vec<String>, StoreError> {
+    /// Returns the subscriptions that warn the address `text` because it was given at a checkout.
+    /// That proves nothing, so [`Self::find_subscriptions`] does not find them.
+    pub async fn find_by_payer(&self, text: &str) -> Result<Vec<SubscriptionId>, StoreError> {
+        let Ok(address) = parse_address(text) else {
+            return Ok(Vec::new());
+        };
+        let key = Recipient::payer_key(&address, &self.secret);
+        self.store.subscriptions_by_address(&key, PAGE_SIZE).await
+    }
+
+    /// Returns everyone whom a subscription mails, without those whose rows are unreadable.
+    pub async fn recipients_of(&self, id: &SubscriptionId) -> Result<Vec<Recipient>, StoreError> {
         let rows = self.store.recipients_of(id).await?;
         let recipients = rows
             .iter()
             .filter_map(|row| Recipient::open(&row.id, &row.sealed, &self.secret));
+        Ok(recipients.collect())
+    }
+
+    /// Returns a subscription's confirmed reminder addresses, without those of its payers.
+    pub async fn addresses_of(&self, id: &SubscriptionId) -> Result<Vec<String>, StoreError> {
+        let recipients = self.recipients_of(id).await?.into_iter();
         Ok(recipients
+            .filter(|recipient| !recipient.progress.is_payer())
             .map(|recipient| recipient.address.as_str().to_owned())
             .collect())
     }
@@ -65,9 +81,12 @@ impl SubscriptionService {
         id: &SubscriptionId,
         address: &EmailAddress,
     ) -> Result<bool, StoreError> {
-        let key = Recipient::address_key(address, &self.secret);
+        let keys = [
+            Recipient::address_key(address, &self.secret),
+            Recipient::payer_key(address, &self.secret),
+        ];
         let mut rows = self.store.recipients_of(id).await?;
-        rows.retain(|row| row.address_key == key);
+        rows.retain(|row| keys.contains(&row.address_key));
         for row in &rows {
             self.store.remove_recipients(&row.id).await?;
         }
@@ -93,17 +112,16 @@ impl SubscriptionService {
     }
 
     /// Returns a page of the reminder recipients after `after`: each one's id, subscription and
-    /// address. The address is `None` if its row is unreadable.
+    /// document. The document is `None` if its row is unreadable.
     pub async fn reminder_addresses(
         &self,
         after: Option<&ContentId>,
-    ) -> Result<Vec<(ContentId, SubscriptionId, Option<String>)>, StoreError> {
+    ) -> Result<Vec<(ContentId, SubscriptionId, Option<Recipient>)>, StoreError> {
         let page = self.store.recipients(after, PAGE_SIZE).await?;
         let rows = page.into_iter().map(|listed| {
             let row = listed.row;
             let recipient = Recipient::open(&row.id, &row.sealed, &self.secret);
-            let address = recipient.map(|recipient| recipient.address.as_str().to_owned());
-            (row.id, row.subscription, address)
+            (row.id, row.subscription, recipient)
         });
         Ok(rows.collect())
     }

@@ -10,13 +10,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::Recipient;
+use backup::{Recipient, SentMail};
 use jobs::{Error, Job, Next, Queue, Runner};
 use minca_hosting::actions::Action;
 use minca_hosting::allowances::LimitHits;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::limits_report::LimitWarning;
 use minca_hosting::policy::SharedPolicy;
+use minca_hosting::reader::{Payments, Reader};
 use minca_hosting::reminder::{EmailAddress, LIMIT_HIT_SECONDS, Progress, Reminder, Step};
 use minca_hosting::retention::Cause;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
@@ -28,11 +29,11 @@ use crate::billing::{
     BillingClock, Ledgers, OfflineCharges, PAGE_SIZE, RecordBackups, Reviewer, Standings,
     SubscriptionService,
 };
-use crate::links::mail_query;
+use crate::links::{mail_query, shareable_query};
 use crate::mail::{Mailer, ReminderContent, kind};
 use crate::metrics::BillingMetrics;
 use crate::providers::smtp::{Email, SmtpError};
-use crate::wording::{PriceList, describe_own_rise};
+use crate::wording::{PriceList, describe_announced_rise, describe_own_rise};
 
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -55,8 +56,19 @@ struct Context {
     deliveries: Queue<ContentId>,
 }
 
-/// Spawns the jobs that find and send due reminders. Does nothing if the host has no mailer.
+/// Spawns the jobs that retry queued mails and, if the host has a mailer, send due reminders.
 pub(super) fn spawn(runner: &Runner, service: &Arc<SubscriptionService>) {
+    let interval = service.review_interval;
+    runner.spawn_periodic(
+        Job::new("mail_queue").backoff(interval, interval),
+        interval,
+        service.mail_queue(),
+        |queue| async move {
+            while queue.send_due().await? {}
+            Ok(())
+        },
+    );
+
     if service.mailer.is_none() {
         return;
     }
@@ -64,7 +76,6 @@ pub(super) fn spawn(runner: &Runner, service: &Arc<SubscriptionService>) {
         service: Arc::clone(service),
         deliveries: Queue::default(),
     };
-    let interval = service.review_interval;
     let job = Job::new("reminder")
         .concurrency(4)
         .timeout(2 * CLAIM_DURATION);
@@ -239,12 +250,15 @@ impl Reminders<'_> {
             .await?;
         let subscription = reviewed.map(|reviewed| reviewed.subscription);
 
-        let seal = |progress| {
-            let next = Recipient {
+        let seal = |progress, mail: Option<SentMail>| {
+            let mut next = Recipient {
                 revision: recipient.revision + 1,
                 progress,
                 ..recipient.clone()
             };
+            if let Some(mail) = mail {
+                next.record_mail(mail);
+            }
             next.seal(&id, self.secret)
         };
 
@@ -268,7 +282,7 @@ impl Reminders<'_> {
             (Step::Wait, _) => return Ok(false),
             (Step::Remove, _) => drop(self.store.remove_recipients(&id).await?),
             (Step::Record(progress) | Step::Announce(progress), _) => {
-                let sealed = seal(progress)?;
+                let sealed = seal(progress, None)?;
                 self.store
                     .update_recipient(&id, recipient.revision, &sealed)
                     .await?;
@@ -279,18 +293,26 @@ impl Reminders<'_> {
                 let subscription =
                     subscription.unwrap_or_else(|| Subscription::new(recipient.subscription, now));
                 self.backups.commit_to_dates(&subscription).await?;
+                let reader = recipient.progress.reader(&subscription.id);
                 let content = ReminderContent {
                     actions: (self.new_actions(&recipient.progress, &subscription, now)).await?,
-                    ..Box::pin(self.content(&id, reminder, &subscription, bytes, now)).await?
+                    ..Box::pin(self.content((&id, reader), reminder, &subscription, bytes, now))
+                        .await?
                 };
 
+                let email = mailer.reminder(&id, &recipient, &content, self.secret)?;
+                let mail = |has_bounced| SentMail {
+                    at: now,
+                    subject: email.subject.clone(),
+                    has_bounced,
+                };
                 let delivery = Delivery {
                     id,
                     revision: recipient.revision,
-                    email: mailer.reminder(&id, &recipient, &content, self.secret)?,
                     kind: kind(&reminder),
-                    sealed: seal(progress)?,
-                    bounced: seal(recipient.progress.after_bounce(now))?,
+                    sealed: seal(progress, Some(mail(false)))?,
+                    bounced: seal(recipient.progress.after_bounce(now), Some(mail(true)))?,
+                    email,
                 };
 
                 // Deliver in a separate task, so that the end of the leader's term cannot cancel
@@ -325,14 +347,14 @@ impl Reminders<'_> {
 
     async fn content(
         &self,
-        recipient: &ContentId,
+        (recipient, reader): (&ContentId, Reader),
         reminder: Reminder,
         subscription: &Subscription,
         bytes: u64,
         now: u64,
     ) -> Result<ReminderContent<'_>, Error> {
-        let lifecycle = &subscription.lifecycle;
-        let standing = Box::pin(self.standings.of(subscription, now)).await?;
+        let payments = reader.payments(subscription);
+        let standing = self.standings.for_reader(reader, subscription, now).await?;
         let notices = &standing.notices;
         let policy = self.policy.get();
         let with_cause = |cause| {
@@ -348,7 +370,8 @@ impl Reminders<'_> {
                 let id = SubscriptionId::Space(*space);
                 let own = self.store.subscription(&id).await?;
                 let own = self.ledgers.with_ledger(id, own, now).await?;
-                let mut amount = Box::pin(self.standings.of(&own, now)).await?.amount_due;
+                let public = self.standings.for_reader(Reader::Visitor, &own, now);
+                let mut amount = public.await?.amount_due;
                 if amount.is_none() {
                     // The space may still be online, so quote what it will need once it is offline.
                     let quote = self.offline.quote_own_payment(space, stated.notice, now);
@@ -356,13 +379,14 @@ impl Reminders<'_> {
                 }
                 space_amounts.extend(amount.map(|amount| (*space, amount)));
                 if self.takes_payments && own.is_allowed(&policy) {
-                    space_queries.push((*space, mail_query(&id, recipient, now, self.secret)?));
+                    space_queries.push((*space, shareable_query(&id, self.secret)?));
                 }
             }
         }
 
         let mut over_quota = None;
         if let (Some(carry), Some(tier)) = (&subscription.carry, policy.free_tier)
+            && reader.sees_balance()
             && with_cause(Cause::Quota).next().is_some()
         {
             let mut usage = self.store.usage(&carry.space).await?;
@@ -383,7 +407,8 @@ impl Reminders<'_> {
                 .any(|stated| stated.notice.cause.is_undone_by_payment());
 
         let needs_payment = wants_payment && standing.is_payable;
-        let has_limited_space = with_cause(Cause::SharedSpaceLimit).next().is_some();
+        let has_limited_space =
+            reader.sees_balance() && with_cause(Cause::SharedSpaceLimit).next().is_some();
 
         let mut price_lists = Vec::new();
         if needs_payment {
@@ -397,18 +422,20 @@ impl Reminders<'_> {
             prices.extend((price_lists.iter()).map(|list| list.paragraph(pricing.min_payment)));
         }
 
-        let query = || mail_query(&subscription.id, recipient, now, self.secret);
-        let has_renewal = !lifecycle.renewals.is_empty();
+        let query = || mail_query(&subscription.id, (recipient, reader), now, self.secret);
+        let has_renewal = payments.is_some_and(|payments| !payments.renewals().is_empty());
 
         Ok(ReminderContent {
             actions: Vec::new(),
-            rise: (reminder.rise)
-                .map(|rise| describe_own_rise(&rise, &policy, &subscription.id, bytes)),
+            rise: match reminder.rise {
+                Some(_) if !reader.sees_balance() => describe_announced_rise(&policy),
+                rise => rise.map(|rise| describe_own_rise(&rise, &policy, &subscription.id, bytes)),
+            },
             reminder,
             limits,
             standing,
             now,
-            renews: lifecycle.renews(),
+            renews: payments.is_some_and(Payments::renews),
             has_renewal,
             has_prices: policy.pricing.is_some(),
             space_amounts,

@@ -5,10 +5,12 @@ use std::collections::HashMap;
 
 use askama::Template;
 use backup::Recipient;
+use jobs::Error;
 use minca_hosting::actions::Action;
 use minca_hosting::billing::Money;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::limits_report::LimitWarning;
+use minca_hosting::reader::Reader;
 use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, EmailAddress, Reminder};
 use minca_hosting::standing::Standing;
 use minca_hosting::status::StatedNotice;
@@ -18,7 +20,8 @@ use store::Usage;
 use tokio::sync::Semaphore;
 
 use crate::links::{
-    CONFIRM_PATH, PAY_PATH, STOP_PATH, SUBSCRIPTION_PATH, VIEWER_TOKEN_DAYS, with_checksum,
+    CONFIRM_PATH, PAY_PATH, STOP_PATH, SUBSCRIPTION_PATH, VIEWER_TOKEN_DAYS, seal_request,
+    with_checksum,
 };
 use crate::providers::smtp::{Email, SmtpClient};
 use crate::settings::Settings;
@@ -27,14 +30,14 @@ use crate::wording::{FormatNumber, name_spaces, name_subscription, short_id};
 /// How many spaces a mail about the quota names.
 const LARGEST_SPACES: usize = 3;
 
-/// The most SMTP connections of one process for confirmations. Mails with links have as many.
+/// The most SMTP connections of one process for confirmations. Queued mails have as many.
 const MAX_SESSIONS: usize = 8;
 
 /// An SMTP server, and the host's name and address as mails show them.
 pub struct Mailer {
     pub(crate) smtp: SmtpClient,
     pub(super) confirmation_sessions: Semaphore,
-    pub(super) link_sessions: Semaphore,
+    pub(super) queue_sessions: Semaphore,
     host: Settings,
 }
 
@@ -44,6 +47,7 @@ struct CommonFields<'a> {
     /// The first characters of the space's id if the mail is about a self-funded space, or `None`
     /// if it is about an account.
     space: Option<String>,
+    reader: Reader,
     unsubscribe_url: String,
 }
 
@@ -119,18 +123,23 @@ impl Mailer {
         Mailer {
             smtp,
             confirmation_sessions: Semaphore::new(MAX_SESSIONS),
-            link_sessions: Semaphore::new(MAX_SESSIONS),
+            queue_sessions: Semaphore::new(MAX_SESSIONS),
             host: settings.clone(),
         }
     }
 
-    /// Writes the mail with the confirmation link for `token`.
+    /// Writes the mail with the confirmation link for `recipient`, at `now` in seconds since 1970.
     pub(super) fn confirmation(
         &self,
         recipient: &Recipient,
-        token: &str,
+        now: u64,
         secret: &BucketSecret,
-    ) -> askama::Result<Email> {
+    ) -> Result<Email, Error> {
+        let token = seal_request(
+            recipient,
+            now.saturating_add(CONFIRMATION_TTL_SECONDS),
+            secret,
+        )?;
         let common = self.common(recipient, secret);
         let body = ConfirmationBody {
             common: &common,
@@ -139,7 +148,7 @@ impl Mailer {
         };
         Ok(Email {
             to: recipient.address.clone(),
-            id: message_id(token, secret),
+            id: message_id(&token, secret),
             subject: format!("Confirm your reminders from {}", self.host.name),
             body: body.render()?,
             unsubscribe_url: Some(common.unsubscribe_url),
@@ -216,6 +225,7 @@ impl Mailer {
                 SubscriptionId::Account(_) => None,
                 SubscriptionId::Space(space) => Some(short_id(&space)),
             },
+            reader: recipient.progress.reader(&recipient.subscription),
             unsubscribe_url: format!("{}{STOP_PATH}?t={token}", self.host.url),
         }
     }
@@ -266,6 +276,7 @@ impl CommonFields<'_> {
     fn hosted(&self) -> String {
         match &self.space {
             Some(prefix) => format!("a shared space (its ID starts with {prefix})"),
+            None if self.reader == Reader::Payer => "an account that you paid for".to_owned(),
             None => "your spaces".to_owned(),
         }
     }

@@ -3,8 +3,11 @@
 
 mod limits;
 mod mailer;
+mod queue;
 mod requested;
 
-pub(crate) use self::limits::{MAILS_PER_MAILBOX_AND_CLIENT, MailRequest, Purpose, TIMEOUT};
+pub(crate) use self::limits::{MAILS_PER_MAILBOX_AND_CLIENT, TIMEOUT};
 pub use mailer::Mailer;
 pub(crate) use mailer::{ReminderContent, kind};
+pub use queue::MailQueue;
+pub(crate) use requested::MailRequest;

@@ -1,29 +1,37 @@
 //! The two mails that anyone can ask for: the confirmation of an address, and the links to the
 //! pages of an address's subscriptions.
 
-use std::time::Duration;
+use std::sync::Arc;
 
 use axum::http::StatusCode;
 use backup::Recipient;
-use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, EmailAddress};
+use limits::AddressKey;
+use minca_hosting::reminder::EmailAddress;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::base64url;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
-use super::limits::{Audience, MailRequest};
-use crate::http::ApiError;
-use crate::links::{page_token, seal_request};
+use super::limits::{Audience, Limits, Purpose, TIMEOUT};
+use super::{MailQueue, Mailer};
+use crate::http::{ApiError, reject_if_throttled};
+use crate::providers::smtp::{Email, SmtpError};
 
-const LINKS_PER_MAIL: usize = 10;
-
-/// The most subscriptions that are read for one address.
-const MAX_SUBSCRIPTIONS: usize = 5_000;
-
-/// How long a mail may wait for its turn and for the SMTP server.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(120);
+/// One client's request for a mail.
+pub(crate) struct MailRequest {
+    pub(crate) queue: MailQueue,
+    pub(crate) mailer: Arc<Mailer>,
+    pub(crate) client: AddressKey,
+}
 
 impl MailRequest {
-    /// Mails `address` the link that turns on the reminders of the subscription `id`.
+    /// Counts a request for a confirmation against the client's limit.
+    pub(crate) async fn charge_client(&self) -> Result<(), ApiError> {
+        let limits = self.queue.limits(Purpose::Confirmation);
+        limits.charge_client(self.client).await
+    }
+
+    /// Mails `address` the link that turns on the reminders of the subscription `id`. The client
+    /// waits for the SMTP server and learns of its failure, so this mail is not queued.
     pub(crate) async fn send_confirmation(
         &self,
         id: SubscriptionId,
@@ -34,61 +42,69 @@ impl MailRequest {
             let message = "the host is busy sending mail: try again later";
             return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message));
         };
-        let now = (self.clock)();
-        self.charge_total(Audience::of(stored, now)).await?;
+        let now = (self.queue.clock)();
+        let limits = self.queue.limits(Purpose::Confirmation);
+        reject_if_throttled(limits.charge_total(Audience::of(stored, now)).await?)?;
 
-        let secret = &*self.secret;
+        let secret = &*self.queue.secret;
         let client = self.client.site().address();
         let source = secret.keyed_hash(&format!("source {id} {client}"));
         let recipient = Recipient::new(id, address, base64url::encode(&source[..6]));
-        let expires_at = now.saturating_add(CONFIRMATION_TTL_SECONDS);
-        let email = seal_request(&recipient, expires_at, secret)
-            .and_then(|token| Ok(self.mailer.confirmation(&recipient, &token, secret)?))
-            .map_err(|_| ApiError::unavailable())?;
-        self.send(email, None).await
+        let email = self.mailer.confirmation(&recipient, now, secret);
+        self.send(email.map_err(|_| ApiError::unavailable())?, &limits)
+            .await
     }
 
-    /// Starts to mail `address`, if it is confirmed. Returns before looking it up, so that neither
-    /// the answer nor its time reveals that.
-    pub(crate) async fn queue_links(self, address: EmailAddress) -> Result<(), ApiError> {
-        self.charge_client().await?;
-        tokio::spawn(timeout(QUEUE_TIMEOUT, async move {
-            // Failures of the database and the SMTP server are logged where they occur.
-            let _ = Box::pin(self.send_links(address)).await;
-        }));
-        Ok(())
+    /// Sends `email` within the limits of its mailbox. Success does not reveal whether the mailbox
+    /// exists or has had other mails.
+    async fn send(&self, email: Email, limits: &Limits<'_>) -> Result<(), ApiError> {
+        let deadline = Instant::now() + TIMEOUT;
+        let session = timeout_at(deadline, self.mailer.smtp.connect()).await;
+        let result = match session.unwrap_or(Err(SmtpError::Timeout)) {
+            Err(error) => Err(error),
+            Ok(mut session) => {
+                // Retries during an outage of the SMTP server do not use up these limits.
+                let allowed = self.admit(&email.to, limits).await;
+                if !matches!(allowed, Ok(true)) {
+                    session.close().await;
+                    return allowed.map(drop);
+                }
+                let sent = timeout_at(deadline, session.send(email)).await;
+                session.close().await;
+                sent.unwrap_or(Err(SmtpError::Timeout))
+            }
+        };
+
+        if let Some(metrics) = &self.queue.metrics {
+            metrics.record_mail("confirmation", &result);
+        }
+        match result {
+            Ok(()) | Err(SmtpError::RecipientRejected) => Ok(()),
+            Err(error) => {
+                tracing::warn!(%error, "could not send a confirmation mail");
+                let message = "the host cannot send mail at the moment: try again later";
+                Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message))
+            }
+        }
     }
 
-    async fn send_links(&self, address: EmailAddress) -> Result<(), ApiError> {
-        let store = &self.store;
-        let key = Recipient::address_key(&address, &self.secret);
-        let mut ids = store
-            .subscriptions_by_address(&key, MAX_SUBSCRIPTIONS)
-            .await?;
-        ids.sort_by_cached_key(|id| (matches!(id, SubscriptionId::Space(_)), id.to_string()));
-        ids.dedup();
-        if ids.is_empty() {
+    async fn admit(&self, address: &EmailAddress, limits: &Limits<'_>) -> Result<bool, ApiError> {
+        reject_if_throttled(limits.charge_pair(address, self.client).await?)?;
+        Ok(limits.admit_to_mailbox(address).await?)
+    }
+
+    /// Queues the mail with the links of `address`. Returns before looking the address up, so that
+    /// neither the answer nor its time reveals whether it is confirmed.
+    pub(crate) async fn queue_links(&self, address: EmailAddress) -> Result<(), ApiError> {
+        let limits = self.queue.limits(Purpose::Links);
+        limits.charge_client(self.client).await?;
+        if limits.charge_pair(&address, self.client).await?.is_some()
+            || !limits.admit_to_mailbox(&address).await?
+        {
             return Ok(());
         }
 
-        let _turn = self.mailer.link_sessions.acquire().await;
-        let now = (self.clock)();
-        let mut audience = Audience::Unknown;
-        let mut links = Vec::new();
-        for id in ids.iter().take(LINKS_PER_MAIL) {
-            let subscription = store.subscription(id).await?;
-            audience = audience.max(Audience::of(subscription.as_ref(), now));
-
-            let recipients = store.recipients_of(id).await?;
-            if let Some(row) = recipients.iter().find(|row| row.address_key == key) {
-                let token = page_token(&row.id, now, &self.secret);
-                links.push((*id, token.map_err(|_| ApiError::unavailable())?));
-            }
-        }
-
-        let omitted = ids.len().saturating_sub(LINKS_PER_MAIL) as u64;
-        let email = self.mailer.links(address, &links, omitted, &self.secret);
-        let email = email.map_err(|_| ApiError::unavailable())?;
-        self.send(email, Some(audience)).await
+        let queued = self.queue.add_links(address).await;
+        queued.map_err(|_| ApiError::unavailable())
     }
 }

@@ -7,6 +7,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use limits::AddressKey;
 use minca_hosting::billing::{Event, Money};
+use minca_hosting::reader::Reader;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 
 use super::Pages;
@@ -14,7 +15,7 @@ use super::page;
 use crate::billing::provider_failure;
 use crate::http::ApiError;
 use crate::links::{Link, PAY_PATH};
-use crate::providers::payments::{CheckoutOutcome, RenewalChange};
+use crate::providers::payments::{CheckoutOutcome, Payer, RenewalChange};
 use crate::wording::FormatMoney;
 
 #[derive(Template)]
@@ -24,6 +25,8 @@ struct ReturnPage<'a> {
     contact: &'a str,
     manage_url: Option<&'a str>,
     outcome: Outcome,
+    /// Whether the payer gets the mail that turns on warnings.
+    is_payer_asked: bool,
     /// The payment page from which the payer came. `None` if the payer came from an app.
     back: Option<String>,
     sends_mail: bool,
@@ -53,19 +56,29 @@ impl Pages {
     /// Says whether the checkout in `uri` was paid.
     pub(super) async fn return_page(&self, client: AddressKey, uri: &Uri) -> Response {
         let Query(link) = Query::<Link>::try_from_uri(uri).unwrap_or_default();
+        let mut payer = None;
         let outcome = match &link.checkout {
-            Some(id) => Box::pin(self.settle_checkout(id, &link, client))
+            Some(id) => Box::pin(self.settle_checkout(id, &link, client, &mut payer))
                 .await
                 .unwrap_or(Outcome::Unknown),
             None if link.cancelled.is_some() => Outcome::Cancelled,
             None => Outcome::Unknown,
         };
+
+        let mut is_payer_asked = false;
+        if let Some(payer) = &payer {
+            // After a failure the page promises nothing, and the webhook queues the mail.
+            let queue = self.service.mail_queue();
+            is_payer_asked = Box::pin(queue.add_payer(payer)).await.unwrap_or(false);
+        }
+
         let shown = ReturnPage {
             host_name: &self.settings.name,
             contact: &self.settings.contact,
             manage_url: self.service.manage_url(),
             outcome,
             sends_mail: self.service.sends_reminders(),
+            is_payer_asked,
             back: link
                 .payee_query()
                 .map(|query| format!("{PAY_PATH}?{query}")),
@@ -74,12 +87,14 @@ impl Pages {
     }
 
     /// Asks the provider about the checkout `id`, and credits its payment without waiting for the
-    /// webhook. Both use the same ledger key, so the payment counts once.
+    /// webhook. Both use the same ledger key, so the payment counts once. Sets `payer` if the checkout
+    /// has one to ask.
     async fn settle_checkout(
         &self,
         id: &str,
         link: &Link,
         client: AddressKey,
+        payer: &mut Option<Payer>,
     ) -> Result<Outcome, ApiError> {
         self.service.ensure_verified().await?;
         self.limits.charge_return(client)?;
@@ -89,10 +104,12 @@ impl Pages {
             return Ok(Outcome::Unknown);
         };
         let found = provider.checkout_outcome(self.cashier.host, id, (service.clock)());
-        let transfer = match found.await.map_err(provider_failure)? {
+        let found = found.await.map_err(provider_failure)?;
+        *payer = found.as_ref().and_then(CheckoutOutcome::payer).cloned();
+        let transfer = match found {
             Some(CheckoutOutcome::Paid(transfer)) => transfer,
-            Some(CheckoutOutcome::Pending(None)) => return Ok(Outcome::Pending),
-            Some(CheckoutOutcome::Pending(Some(payee))) => {
+            Some(CheckoutOutcome::Pending(None, _)) => return Ok(Outcome::Pending),
+            Some(CheckoutOutcome::Pending(Some(payee), _)) => {
                 // Ask the subscription too: only a webhook reports a debit that failed before
                 // Stripe tried to charge it, such as from an unverified bank account.
                 let payee = service.store.subscription(&payee).await?;
@@ -163,7 +180,12 @@ impl Pages {
             return Ok(None);
         }
 
-        let standing = self.service.standings().of(payee, now).await?;
+        let reader = Reader::of(&payee.id, false);
+        let standing = self
+            .service
+            .standings()
+            .for_reader(reader, payee, now)
+            .await?;
         Ok(standing.describe_amount_due())
     }
 }

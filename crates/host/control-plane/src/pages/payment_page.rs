@@ -11,6 +11,7 @@ use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
 use limits::AddressKey;
 use minca_hosting::billing::Money;
 use minca_hosting::payment::{PayError, PayRequest, PaymentMethod};
+use minca_hosting::reader::Reader;
 use minca_hosting::retention::Cause;
 use minca_hosting::standing::Standing;
 use minca_hosting::status::StatedNotice;
@@ -176,7 +177,11 @@ impl Pages {
         let prices = PriceList::for_subscription(&service.policy(), &subscription.id);
         let prices = prices.ok_or(PayError::NotOffered)?;
 
-        let mut standing = service.standings().of(subscription, now).await?;
+        let reader = Reader::of(&subscription.id, payee.may_see_details);
+        let mut standing = service
+            .standings()
+            .for_reader(reader, subscription, now)
+            .await?;
         let is_stated = service
             .backups()
             .commit_to_dates(subscription)

@@ -125,11 +125,28 @@ async fn confirm(
     }
 
     let account = &recipient.subscription;
+    let is_payer = recipient.progress.is_payer();
+    let rows = service.store.recipients_of(account).await?;
     let mut has_others = false;
-    if matches!(account, SubscriptionId::Account(_)) {
+    if is_payer {
+        // The subscription may have been erased since the checkout.
+        if service
+            .store
+            .subscription_revision(account)
+            .await?
+            .is_none()
+        {
+            return Ok(Page::Invalid);
+        }
+        let own_key = Recipient::address_key(&recipient.address, &service.secret);
+        if rows.iter().any(|row| row.address_key == own_key) {
+            return Ok(Page::Confirmed);
+        }
+    } else if matches!(account, SubscriptionId::Account(_)) {
         let stored = service.store.subscription(account).await?;
         let earlier = stored.map(|found| found.lifecycle.actions);
-        has_others = !service.store.recipients_of(account).await?.is_empty();
+        let known = service.notices().progress_of_addresses(account).await?;
+        has_others = known.iter().any(|address| !address.is_payer());
         recipient.progress = Progress::new(&id, &earlier.unwrap_or_default(), has_others);
     }
 
@@ -148,6 +165,19 @@ async fn confirm(
                 }
                 let record = RecordKey::recipient(&listed);
                 service.backups().back_up_record(&record).await?;
+
+                // The subscriber's own address replaces the same one from a checkout.
+                let payer_key = Recipient::payer_key(&recipient.address, &service.secret);
+                for row in rows
+                    .iter()
+                    .filter(|row| !is_payer && row.address_key == payer_key)
+                {
+                    service.store.remove_recipients(&row.id).await?;
+                    service
+                        .backups()
+                        .back_up_record(&RecordKey::recipient(&row.id))
+                        .await?;
+                }
                 Page::Confirmed
             }
             Enrollment::Full => Page::Full,

@@ -18,7 +18,7 @@ use serde::Deserialize;
 use super::{Pages, page};
 use crate::http::ApiError;
 use crate::links::{Holder, SUBSCRIPTION_PATH};
-use crate::mail::{MAILS_PER_MAILBOX_AND_CLIENT, MailRequest, Purpose};
+use crate::mail::{MAILS_PER_MAILBOX_AND_CLIENT, MailRequest};
 use crate::providers::smtp::parse_address;
 
 #[derive(Default, Deserialize)]
@@ -62,7 +62,7 @@ impl Pages {
         request: Request,
     ) -> Result<Response, ApiError> {
         self.limits.charge_request(client)?;
-        let Some(mail) = self.service.mail_request(Purpose::Links, client) else {
+        let Some(mail) = self.service.mail_request(client) else {
             let message = "this host sends no email";
             return Err(ApiError::new(StatusCode::NOT_FOUND, message));
         };
@@ -76,7 +76,8 @@ impl Pages {
                 let text = format!(
                     "If that address gets reminders from this host, an email with a link to each of \
                      its subscriptions is on its way. If none arrives within a few minutes, look in \
-                     your spam folder, or ask again. You can ask {MAILS_PER_MAILBOX_AND_CLIENT} \
+                     your spam folder. An address that you gave only at a checkout gets no link. You \
+                     can ask {MAILS_PER_MAILBOX_AND_CLIENT} \
                      times a day."
                 );
                 self.notice(StatusCode::OK, "Check your email", &text)

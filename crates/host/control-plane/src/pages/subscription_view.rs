@@ -4,6 +4,7 @@ use askama::Template;
 use minca_hosting::billing::Money;
 use minca_hosting::lifecycle::Renewal;
 use minca_hosting::quota::{PassState, RequestedSpace};
+use minca_hosting::reader::{Payments, Reader};
 use minca_hosting::retention::Cause;
 use minca_hosting::standing::Standing;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
@@ -27,7 +28,9 @@ pub(super) struct SubscriptionPage<'a> {
     host_name: &'a str,
     contact: &'a str,
     token: &'a str,
-    subscription: &'a Subscription,
+    id: SubscriptionId,
+    /// `None` on a space's page, which anyone can get.
+    payments: Option<Payments<'a>>,
     name: String,
     standing: Standing,
     /// What needs the subscriber's attention.
@@ -73,7 +76,13 @@ impl Pages {
         let id = &subscription.id;
         let policy = service.policy();
         let now = service.time().subscription_time().await?;
-        let standing = Box::pin(service.standings().of(subscription, now)).await?;
+        // A payer's address gets no link to this page.
+        let reader = Reader::of(id, true);
+        let payments = reader.payments(subscription);
+        let standing = service
+            .standings()
+            .for_reader(reader, subscription, now)
+            .await?;
 
         let mut warnings = Vec::new();
         let mut outlook = None;
@@ -97,7 +106,8 @@ impl Pages {
             warnings.push(text.to_owned());
         }
         warnings.extend(standing.describe_deleted_spaces());
-        warnings.extend(subscription.lifecycle.failed_payment(now).map(|failed| {
+        let failed = payments.and_then(|payments| payments.failed(now));
+        warnings.extend(failed.map(|failed| {
             let date = failed.at.long_date();
             format!("A payment of ${} failed on {date}.", failed.amount)
         }));
@@ -127,14 +137,18 @@ impl Pages {
             });
         }
 
-        let mut lines = statement::lines(service.store.ledger_entries(id).await?, now);
+        let mut lines = Vec::new();
+        if let Some(payments) = payments {
+            lines = statement::lines(service.store.ledger_entries(payments.ledger()).await?, now);
+        }
         let has_older_lines = lines.len() > MAX_LINES;
         lines.truncate(MAX_LINES);
         Ok(SubscriptionPage {
             host_name: &self.settings.name,
             contact: &self.settings.contact,
             token,
-            subscription,
+            id: *id,
+            payments,
             name: name_subscription(id),
             warnings,
             outlook,
@@ -157,17 +171,23 @@ impl Pages {
 }
 
 impl SubscriptionPage<'_> {
-    fn is_account(&self) -> bool {
-        matches!(self.subscription.id, SubscriptionId::Account(_))
+    fn has_renewal(&self) -> bool {
+        self.payments
+            .is_some_and(|payments| !payments.renewals().is_empty())
+    }
+
+    fn is_cancelling(&self, renewal: &Renewal) -> bool {
+        self.payments
+            .is_some_and(|payments| payments.must_cancel(renewal))
     }
 
     /// Confirms a cancellation, unless that payment goes on.
     fn confirmation(&self) -> Option<&'static str> {
         let id = self.cancelled?;
-        let mut renewals = self.subscription.lifecycle.renewals.iter();
+        let mut renewals = self.payments?.renewals().iter();
         match renewals.find(|renewal| renewal.id == id) {
             None => Some("The monthly payment is cancelled. Your balance stays."),
-            Some(renewal) if self.subscription.must_cancel(renewal) => {
+            Some(renewal) if self.is_cancelling(renewal) => {
                 Some("We have your cancellation, and are passing it on to the payment provider.")
             }
             Some(_) => None,
@@ -181,7 +201,7 @@ impl SubscriptionPage<'_> {
     }
 
     fn describe_renewal(&self, renewal: &Renewal) -> String {
-        let text = if self.subscription.must_cancel(renewal) {
+        let text = if self.is_cancelling(renewal) {
             "The host is cancelling it. Until the payment provider has confirmed that, it may still \
              be collected."
         } else if renewal.is_paused {

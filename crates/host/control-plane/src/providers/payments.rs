@@ -14,6 +14,7 @@ use minca_hosting::billing::{Money, Posting};
 use minca_hosting::debits::{Debit, DebitState};
 use minca_hosting::lifecycle::Renewal;
 use minca_hosting::payment::PayRequest;
+use minca_hosting::reminder::EmailAddress;
 use minca_hosting::retention::PaymentAttempt;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
@@ -61,8 +62,8 @@ pub trait PaymentProvider: Debug + Send + Sync {
         ledgers: &dyn LedgerIndex,
     ) -> Result<Records, jobs::Error>;
 
-    /// Returns the subscription that a payment to `host` was for. `id` is the payment's id as the
-    /// provider's dashboard shows it, which the ledger does not store. Returns `None` if `id`
+    /// Returns the subscription that a payment to `host` was for. `id` is any id that the provider's
+    /// dashboard shows for a payment or a monthly payment. Returns `None` if `id`
     /// identifies no payment to `host`.
     async fn find_payee(
         &self,
@@ -136,9 +137,33 @@ pub enum CheckoutOutcome {
     /// The money has arrived. The postings include the payment's refunds and disputes.
     Paid(Transfer),
     /// The payer has started a slow payment, such as a bank debit, for this subscription.
-    Pending(Option<SubscriptionId>),
+    Pending(Option<SubscriptionId>, Option<Payer>),
     /// The payer has not completed the checkout, or the payment has failed.
     Unpaid,
+}
+
+impl CheckoutOutcome {
+    pub(crate) fn payer(&self) -> Option<&Payer> {
+        match self {
+            CheckoutOutcome::Paid(transfer) => transfer.payer.as_ref(),
+            CheckoutOutcome::Pending(_, payer) => payer.as_ref(),
+            CheckoutOutcome::Unpaid => None,
+        }
+    }
+}
+
+/// Whoever has completed a checkout that announced a mail. That need not be the subscriber, because
+/// a checkout can be passed on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Payer {
+    /// The provider's id of the checkout.
+    pub checkout: String,
+    /// When the checkout was opened, in seconds since 1970.
+    pub opened_at: u64,
+    /// The subscription that it credits.
+    pub subscription: SubscriptionId,
+    /// The address that was entered there.
+    pub address: EmailAddress,
 }
 
 /// Maps each subscription that has an unfinished payment or dispute to the kind of that attempt to
@@ -219,6 +244,8 @@ pub struct Checkout {
     pub product: String,
     /// The text to show next to the pay button.
     pub note: Option<String>,
+    /// The text that announces a mail to the payer. Only a checkout with it reports a [`Payer`].
+    pub mail_note: Option<&'static str>,
     /// The part of the payment that pays for the time offline of spaces that the subscription did
     /// not host before, as the checkout page tells the payer. `None` if the page makes no such
     /// offer.
@@ -260,6 +287,8 @@ pub struct Transfer {
     pub purpose: Option<PaymentPurpose>,
     /// When the payment in the first posting was made. `None` if there are no postings.
     pub paid: Option<PaymentTime>,
+    /// Who has just completed the checkout. Renewals and reconciliations have `None`.
+    pub payer: Option<Payer>,
 }
 
 /// What is known about the time of a payment, in seconds since 1970.

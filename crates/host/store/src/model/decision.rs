@@ -243,7 +243,7 @@ impl DecisionKey {
     pub(crate) const SUBSCRIPTION: i64 = 4;
     pub(crate) const ADMISSION: i64 = 5;
     pub(crate) const OPERATOR: i64 = 6;
-    const ERASURE: i64 = 7;
+    pub(crate) const ERASURE: i64 = 7;
     const SIGN_UPS: i64 = 8;
     const COMMITMENTS: i64 = 9;
     pub(crate) const LAST_KIND: i64 = Self::COMMITMENTS;

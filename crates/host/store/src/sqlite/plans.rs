@@ -18,8 +18,8 @@ use crate::sql::operations::backup::{
     scrub_schedule,
 };
 use crate::sql::operations::hosting::{
-    attachments, hosting_state, ledger, mailbox, offline, passes, payers, quota, recipients,
-    references, reviews, shared_space_limit, subscription_row, subscriptions,
+    attachments, hosting_state, ledger, mailbox, offline, passes, payers, queued_mails, quota,
+    recipients, references, reviews, shared_space_limit, subscription_row, subscriptions,
 };
 use crate::sql::operations::operators::{audit, decisions, erasure, search};
 use crate::sql::operations::spaces::{
@@ -150,6 +150,8 @@ fn statements() -> Vec<Sql> {
         strip::FIRST_RUN,
         strip::FIRST_VERSIONS,
         strip::TO_STRIP,
+        queued_mails::CLAIM,
+        queued_mails::DUE,
         quota::ADMIT_PASSES,
         quota::AFFECTED_SPACES,
         quota::CARRY_SPACE,

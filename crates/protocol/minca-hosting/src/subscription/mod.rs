@@ -8,6 +8,7 @@ pub mod document;
 pub mod lifecycle;
 pub mod policy;
 pub mod pool;
+pub mod reader;
 pub mod references;
 pub mod retention;
 pub mod self_funded;

@@ -5,6 +5,7 @@
 use minca_record::content_id::ContentId;
 
 use super::policy::Policy;
+use super::reader::Reader;
 use super::retention::{Cause, Ending, Notice};
 use super::status::StatedNotice;
 use super::{State, Subscription, SubscriptionId};
@@ -59,6 +60,10 @@ pub struct Standing {
     pub is_payable: bool,
     /// Whether a dispute has withdrawn money since the last payment.
     pub is_disputed: bool,
+    /// For whom the sentences are worded.
+    pub(super) reader: Reader,
+    /// Whether a reader who may not learn `pending` is told that a payment is under way.
+    pub(super) is_payment_awaited: bool,
     pub(super) id: SubscriptionId,
     pub(super) now: u64,
     pub(super) payment_state: State,
@@ -194,6 +199,8 @@ impl Standing {
             pending: Money::ZERO,
             is_payable: subscription.is_payable(policy),
             is_disputed: ledger.disputed_at() >= Some(ledger.deposited_at()),
+            reader: Reader::Subscriber,
+            is_payment_awaited: false,
             id: subscription.id,
             now,
             payment_state: subscription.state(policy, now),

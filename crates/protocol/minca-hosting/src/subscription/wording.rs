@@ -1,6 +1,7 @@
 //! The sentences for a [`Standing`] and its notices. Pages, mails and commands print these, and
 //! word no state themselves. Each `date` parameter formats a time in Unix seconds.
 
+use super::reader::Reader;
 use super::retention::{Cause, Ending, Notice};
 use super::standing::{Cancellation, ServiceState, Standing};
 use super::{State, SubscriptionId};
@@ -82,15 +83,13 @@ impl ServiceState {
 }
 
 impl Standing {
-    /// Says that a payment is under way, if one is. A stranger is not told the amount.
-    pub fn describe_pending(&self, is_stranger: bool) -> Option<String> {
-        (self.pending > Money::ZERO).then(|| {
-            if is_stranger {
-                format!("A payment is on its way. {PENDING}")
-            } else {
-                format!("A payment of ${} is on its way. {PENDING}", self.pending)
-            }
-        })
+    /// Says that a payment is under way, if one is.
+    pub fn describe_pending(&self) -> Option<String> {
+        if self.is_payment_awaited {
+            return Some(format!("A payment is on its way. {PENDING}"));
+        }
+        (self.pending > Money::ZERO)
+            .then(|| format!("A payment of ${} is on its way. {PENDING}", self.pending))
     }
 
     /// Says why the subscription hosts nothing, if it is suspended or its service has ended.
@@ -138,7 +137,9 @@ impl Standing {
     /// Tells a subscriber without a notice what becomes of the data.
     pub fn describe_outlook(&self, date: impl Fn(u64) -> String) -> String {
         match self.deleted_at {
-            _ if self.state == ServiceState::Suspended => SUSPENSION.to_owned(),
+            _ if self.state == ServiceState::Suspended && self.reader == Reader::Subscriber => {
+                SUSPENSION.to_owned()
+            }
             Some(at) => describe_deletion(at, date),
             None => format!(
                 "No deletion date is set. If hosting ends, the data is kept for at least {} day{}, \
@@ -209,8 +210,50 @@ impl Standing {
         space_amount: Option<Money>,
         date: impl Fn(u64) -> String,
     ) -> String {
+        if self.reader == Reader::Payer {
+            return self.describe_for_payer(notice, date);
+        }
+
         let remedy = self.describe_remedy(notice, space_amount, &date);
         format!("{}{spaces} {remedy}", self.describe_notice(notice, &date))
+    }
+
+    /// The dates of one of the notices without its cause, and whether a payment helps.
+    fn describe_for_payer(&self, notice: &Notice, date: impl Fn(u64) -> String) -> String {
+        let service = if notice.cause.affects_all_spaces() {
+            "Hosting"
+        } else {
+            "Hosting of some of the data"
+        };
+        let offline_at = match notice.cause {
+            Cause::Idle => notice.delete_at,
+            _ => notice.ends_at,
+        };
+
+        let remedy = match self.amount_due {
+            _ if !notice.cause.is_undone_by_payment() || !self.is_payable => {
+                "A payment to the account does not change that. Its owner can ask the host's \
+                 operator what does."
+                    .to_owned()
+            }
+            _ if offline_at > self.now => {
+                format!(
+                    "To keep everything online, pay before {}.",
+                    date(offline_at)
+                )
+            }
+            Some(amount) => describe_amount_due(amount),
+            None => format!(
+                "A payment by {} brings the data back online.",
+                date(notice.delete_at)
+            ),
+        };
+        format!(
+            "{service} {} on {}. {} {remedy}",
+            ends(offline_at, self.now),
+            date(offline_at),
+            notice.describe_retention(&date)
+        )
     }
 
     fn describe_remedy(

@@ -33,7 +33,8 @@ impl Stripe {
                 return Ok(None);
             };
             let transfer = self.with_reversals(payment, charged).await?;
-            return Ok(Some(CheckoutOutcome::Paid(transfer)));
+            let payer = events::payer(&session, host);
+            return Ok(Some(CheckoutOutcome::Paid(Transfer { payer, ..transfer })));
         }
 
         let created = session["created"].as_u64().unwrap_or(0);
@@ -41,7 +42,10 @@ impl Stripe {
             && now.saturating_sub(created) < DEBIT_SECONDS
             && !self.has_debit_failed(charged).await?;
         Ok(Some(if is_pending {
-            CheckoutOutcome::Pending(events::unpaid_payee(&session))
+            CheckoutOutcome::Pending(
+                events::unpaid_payee(&session),
+                events::payer(&session, host),
+            )
         } else {
             CheckoutOutcome::Unpaid
         }))

@@ -7,11 +7,12 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use serde_json::Value;
 
-use super::{FUND_KEY, HOST_KEY, OFFER_KEY, OPENED_KEY};
+use super::{FUND_KEY, HOST_KEY, OFFER_KEY, OPENED_KEY, REMIND_KEY};
 use crate::providers::payments::{
-    PaymentPurpose, PaymentTime, RenewalChange, Transfer, UncollectedInvoice, WebhookError,
+    Payer, PaymentPurpose, PaymentTime, RenewalChange, Transfer, UncollectedInvoice, WebhookError,
     payment_key,
 };
+use crate::providers::smtp::parse_address;
 
 /// The largest charge that Stripe accepts.
 const MAX_CENTS: i64 = 99_999_999;
@@ -223,7 +224,23 @@ pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, Web
         debit: None,
         purpose,
         paid: Some(payment_time(object)),
+        payer: None,
     }))
+}
+
+/// Returns who has completed `session`, if that is a checkout of `host` that announced a mail.
+pub(super) fn payer(session: &Value, host: Did) -> Option<Payer> {
+    let is_announced = session["metadata"][REMIND_KEY] == host.to_string();
+    if !is_announced || session["status"] != "complete" {
+        return None;
+    }
+
+    Some(Payer {
+        checkout: valid_id(session["id"].as_str()).ok()?,
+        opened_at: session["created"].as_u64()?,
+        subscription: SubscriptionId::parse(session["client_reference_id"].as_str()?).ok()?,
+        address: parse_address(session["customer_details"]["email"].as_str()?).ok()?,
+    })
 }
 
 /// An invoice says when it was paid. A session only says when it was opened.
@@ -266,7 +283,7 @@ pub(super) fn debit(
 /// or the monthly payment itself. Returns `None` if there is no such payment for `host`.
 pub(super) fn renewal_id(object: &Value, host: Did) -> Result<Option<String>, WebhookError> {
     if object["mode"] == "subscription" {
-        // The session has no metadata, so only the monthly payment itself names its host.
+        // The session's metadata names no payee, so only the monthly payment itself names its host.
         let reference = object["client_reference_id"].as_str().unwrap_or_default();
         let id = object["subscription"]
             .as_str()
@@ -286,7 +303,7 @@ pub(super) fn renewal_id(object: &Value, host: Did) -> Result<Option<String>, We
 }
 
 /// Returns the subscription that an unpaid Checkout session is for. The subscription's id comes
-/// from the session's metadata. A session for a monthly payment has no metadata, so the id then
+/// from the session's metadata. A session for a monthly payment lacks it there, so the id then
 /// comes from the session's `client_reference_id`.
 pub(super) fn unpaid_payee(session: &Value) -> Option<SubscriptionId> {
     let id = (session["metadata"][FUND_KEY].as_str()).or(session["client_reference_id"].as_str());
@@ -372,7 +389,7 @@ fn is_skipped(invoice: &Value) -> bool {
     }
 }
 
-fn subscription_details(invoice: &Value) -> &Value {
+pub(super) fn subscription_details(invoice: &Value) -> &Value {
     match &invoice["parent"]["subscription_details"] {
         // Before Stripe's API version 2025-03-31, `subscription_details` was at the top level of
         // the invoice.
@@ -383,7 +400,7 @@ fn subscription_details(invoice: &Value) -> &Value {
 
 /// Returns the subscription that an object's metadata names, unless the metadata names another host
 /// than `host`.
-fn payee(metadata: &Value, host: Did) -> Result<Option<SubscriptionId>, WebhookError> {
+pub(super) fn payee(metadata: &Value, host: Did) -> Result<Option<SubscriptionId>, WebhookError> {
     let is_ours = (metadata[HOST_KEY].as_str()).is_none_or(|payee| payee == host.to_string());
     let id = metadata[FUND_KEY].as_str().filter(|_| is_ours);
     let id = id.map(SubscriptionId::parse).transpose();

@@ -4,6 +4,7 @@
 
 mod checkout;
 mod events;
+mod payees;
 mod records;
 mod signature;
 
@@ -13,6 +14,7 @@ use std::{fmt, io};
 
 use async_trait::async_trait;
 use minca_hosting::billing::Money;
+use minca_hosting::debits::DebitState;
 use minca_hosting::lifecycle::Renewal;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
@@ -46,6 +48,10 @@ const OFFER_KEY: &str = "minca_offer";
 /// counts as started then. If the subscriber leaves and then pays on that page, the host cancels
 /// it.
 const OPENED_KEY: &str = "minca_opened";
+
+/// The metadata key of a Checkout session that announces a mail to its payer. Its value is the
+/// host's DID.
+const REMIND_KEY: &str = "minca_remind";
 
 /// The timeout of a request to Stripe. It must be well below 15 s, because a client's `pay` request
 /// waits for Stripe, and clients abandon that request after 15 s.
@@ -321,6 +327,13 @@ impl PaymentProvider for Stripe {
         form.extend(offer.as_deref().map(|amount| (&*offer_key, amount)));
         form.extend((checkout.note.as_deref()).map(|note| ("custom_text[submit][message]", note)));
 
+        let remind_key = format!("metadata[{REMIND_KEY}]");
+        if let Some(note) = checkout.mail_note {
+            // This text has its own field, because each may have only 1,200 characters.
+            form.push(("custom_text[after_submit][message]", note));
+            form.push((&remind_key, &host));
+        }
+
         let request = self.client.post(self.url("checkout/sessions")).form(&form);
         let session = self.send(request).await?;
         let url = session["url"].as_str().ok_or_else(unexpected_response)?;
@@ -342,6 +355,7 @@ impl PaymentProvider for Stripe {
 
         let object = &event["data"]["object"];
         let host = webhook.host;
+        let payer = events::payer(object, host);
         let renewal = match Change::of(&event) {
             None => None,
             Some(Change::Reversal(reversal)) => {
@@ -353,6 +367,7 @@ impl PaymentProvider for Stripe {
                 let payment = self.read_payment(object, host).await?;
                 return Ok(payment.map(|payment| Transfer {
                     paid: arrival.or(payment.paid),
+                    payer,
                     ..payment
                 }));
             }
@@ -366,6 +381,7 @@ impl PaymentProvider for Stripe {
                     debit: Some((state, debit)),
                     purpose: None,
                     paid: None,
+                    payer: payer.filter(|_| state == DebitState::Pending),
                 }));
             }
         };
@@ -377,6 +393,7 @@ impl PaymentProvider for Stripe {
             debit: None,
             purpose: None,
             paid: None,
+            payer,
         }))
     }
 
@@ -404,11 +421,11 @@ impl PaymentProvider for Stripe {
         host: Did,
         id: &str,
     ) -> Result<Option<SubscriptionId>, ProviderError> {
-        if !id.starts_with("pi_") {
-            return Ok(None);
+        match self.metadata_of(id).await {
+            Ok(metadata) => Ok(events::payee(&metadata, host).ok().flatten()),
+            Err(ProviderError::Missing) => Ok(None),
+            Err(error) => Err(error),
         }
-        let payment = events::payment(&self.find_payment(id).await?, host);
-        Ok(payment.ok().flatten().map(|payment| payment.subscription))
     }
 
     async fn charged_at(&self, payment: &str) -> Result<Option<u64>, ProviderError> {

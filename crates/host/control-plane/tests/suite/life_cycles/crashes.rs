@@ -17,6 +17,7 @@ use testkit::sqlite::Database;
 use testkit::stripe_server::SECRET_KEY;
 
 use super::approval::{allow_paying, turn_on_approval};
+use super::card_payers::{self, CONFIRM, PAYER};
 use super::inbox::quoted_dollars;
 use super::money::monthly_customer;
 use super::prices::{assert_price, skip_to};
@@ -548,6 +549,35 @@ async fn a_repeated_removal_of_an_address_survives_a_restore() {
                     .unwrap()
                     .is_empty()
             );
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn a_payer_is_asked_whenever_the_webhook_is_repeated() {
+    let prepare = async || {
+        let world = World::start(priced()).await;
+        let url = card_payers::checkout(&world, &User::new(1), false).await;
+        let event = world.stripe.complete(&url).events.remove(0);
+        (world, event)
+    };
+    crash_at_each_write(
+        prepare,
+        async |world, event| {
+            // The first attempt at the mail runs in the background, and may die at any point.
+            world.try_deliver(event).await;
+            let patience = std::time::Duration::from_millis(500);
+            let _ = tokio::time::timeout(patience, card_payers::unsent_mails(world)).await;
+        },
+        async |world, event| {
+            world.deliver(std::slice::from_ref(event)).await;
+            world.advance(HOUR).await;
+            world.send_mail().await;
+            // A crash between sending and recording repeats the mail.
+            testkit::eventually!(world.inbox.has_mail_with(PAYER, CONFIRM));
+            assert!(world.inbox.take(PAYER).len() <= 2);
         },
     )
     .await;

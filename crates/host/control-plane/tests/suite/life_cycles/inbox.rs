@@ -22,6 +22,10 @@ pub(super) struct Mail {
 #[derive(Default)]
 struct State {
     is_down: bool,
+    /// Whether each mail gets a temporary error.
+    is_busy: bool,
+    /// How many mails have.
+    deferrals: usize,
     /// The addresses that bounce, and how often each has.
     bouncing: HashMap<String, usize>,
     by_address: HashMap<String, Vec<Mail>>,
@@ -103,6 +107,16 @@ impl Inbox {
         self.state.lock().is_down = is_down;
     }
 
+    /// Starts or stops answering every mail with 421.
+    pub(super) fn set_busy(&self, is_busy: bool) {
+        self.state.lock().is_busy = is_busy;
+    }
+
+    /// How many mails have had that answer.
+    pub(super) fn deferrals(&self) -> usize {
+        self.state.lock().deferrals
+    }
+
     /// Starts or stops rejecting `address`. Returns how many mails have bounced since the last
     /// call.
     pub(super) fn set_bouncing(&self, address: &str, is_bouncing: bool) -> usize {
@@ -151,6 +165,10 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) -> std::io::Resu
     while let Some(line) = lines.next_line().await? {
         if let Some(rest) = line.strip_prefix("RCPT TO:<") {
             rest.trim_end_matches('>').clone_into(&mut address);
+            if state.lock().is_busy {
+                state.lock().deferrals += 1;
+                return writer.write_all(b"421 4.3.2 try again later\r\n").await;
+            }
             let bounces = state
                 .lock()
                 .bouncing

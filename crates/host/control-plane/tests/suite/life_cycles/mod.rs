@@ -7,6 +7,7 @@ mod app_texts;
 mod approval;
 mod books;
 mod browser;
+mod card_payers;
 mod closing_down;
 mod crashes;
 mod decisions;

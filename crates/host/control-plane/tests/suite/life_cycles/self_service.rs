@@ -14,7 +14,7 @@ use super::world::{DAY, HOUR, MB, World, priced};
 
 const PATH: &str = "/host/subscription";
 
-async fn ask(world: &World, address: &str) -> (u16, String) {
+pub(super) async fn ask(world: &World, address: &str) -> (u16, String) {
     let form = [("content-type", "application/x-www-form-urlencoded")];
     let address = minca_record::file_name::encode_uri_component(address);
     world
@@ -71,7 +71,7 @@ pub(super) async fn send_all_mail(world: &mut World) {
     world.send_mail().await;
 }
 
-async fn confirm_for_space(world: &World, space: ContentId, address: &str) {
+pub(super) async fn confirm_for_space(world: &World, space: ContentId, address: &str) {
     let body = json!({ "email": address }).to_string();
     let path = format!("/host/spaces/{space}/remind");
     assert_eq!(world.request(("POST", &path), &[], body).await.0, 200);
@@ -303,7 +303,7 @@ async fn a_link_cancels_neither_a_spaces_payment_nor_another_accounts() {
     let space_link = own_page(&world, "member@mail.example").await;
     let page = world.page(&space_link).await;
     assert!(
-        page.contains("$5 a month") && href(&page, "cancel=").is_none(),
+        !page.contains("$5 a month") && href(&page, "cancel=").is_none(),
         "{page}"
     );
     let other_link = own_page(&world, &other.address).await;

@@ -632,6 +632,8 @@ impl World {
 
     pub(super) async fn send_mail(&self) {
         let service = &self.service;
+        // An outage of the mail server fails the round.
+        let _ = service.mail_queue().send_due().await;
         for id in Reminders::new(service)
             .recipients_to_remind()
             .await

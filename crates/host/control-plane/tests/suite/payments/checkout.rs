@@ -210,6 +210,7 @@ async fn a_silent_provider_times_out_before_the_client_does() {
         opened_at: 0,
         product: String::new(),
         note: None,
+        mail_note: None,
         offer: None,
         success_url: String::new(),
         cancel_url: String::new(),

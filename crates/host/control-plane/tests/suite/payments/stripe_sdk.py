@@ -80,6 +80,8 @@ for mode, recurrence, placement in [
     taxed_price = price | {"tax_behavior": "inclusive", "product_data": {"tax_code": "txcd_1"}}
     tax = {"automatic_tax": {"enabled": True}, "tax_id_collection": {"enabled": True}}
     check_params(tax | {"line_items": [{"price_data": taxed_price}]}, SessionCreateParams)
+    announcement = {"custom_text": {"after_submit": {"message": TERMS}}, "metadata": metadata}
+    check_params(announcement, SessionCreateParams)
     assert session.amount_total == 1000 and session.url.startswith("https://")
 
 

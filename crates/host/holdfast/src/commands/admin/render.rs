@@ -109,6 +109,15 @@ impl Render for SubscriptionDetails {
         for address in self.reminder_addresses.iter().flatten() {
             let _ = write!(out, "\nReminders to: {address}");
         }
+        for address in &self.payer_addresses {
+            let _ = write!(
+                out,
+                "\nWarnings to:  {address} (a payer's, which proves nothing)"
+            );
+        }
+        for mail in &self.mails {
+            let _ = write!(out, "\nMailed:       {}", mail.describe());
+        }
 
         let diagnosis = self.diagnosis.clone().unwrap_or_default();
         for finding in &diagnosis.findings {

@@ -409,7 +409,12 @@ impl Render for SearchView {
             .chain(self.account.iter().map(Render::render))
             .chain(self.admitted_accounts.iter().map(Render::render))
             .chain(self.subscriptions.iter().map(Render::render))
-            .chain(former.map(|id| format!("{id}  deleted; see `holdfast admin ledger`")));
+            .chain(former.map(|id| format!("{id}  deleted; see `holdfast admin ledger`")))
+            .chain(
+                self.mails
+                    .iter()
+                    .map(|mail| format!("Mailed {}", mail.describe())),
+            );
         lines.collect::<Vec<_>>().join("\n")
     }
 }

@@ -84,6 +84,7 @@ macro_rules! conformance_tests {
             shared_space_limit::history_is_ignored_only_during_the_first_catch_up,
             shared_space_limit::limits_round_trip_and_are_listed_with_shared_spaces,
             shared_space_limit::a_restore_discards_limits,
+            recipients::a_queued_mail_has_one_id_and_one_sender,
             recipients::concurrent_recipients_respect_the_limits,
             recipients::a_recipient_is_claimed_updated_restored_and_removed,
             spaces::hosting_a_space_is_idempotent,

@@ -124,3 +124,22 @@ pub(crate) async fn a_recipient_is_claimed_updated_restored_and_removed(store: &
         .unwrap();
     assert_eq!(pending().await, None);
 }
+
+pub(crate) async fn a_queued_mail_has_one_id_and_one_sender(store: &Store) {
+    let [first, second] = [1, 2].map(|number| ContentId::of(&[number]));
+    assert!(store.queue_mail(&first, b"first", 20).await.unwrap());
+    assert!(store.queue_mail(&second, b"second", 10).await.unwrap());
+    assert!(!store.queue_mail(&first, b"again", 0).await.unwrap());
+    assert_eq!(store.due_mails(19, 9).await.unwrap(), [second]);
+    assert_eq!(store.due_mails(20, 9).await.unwrap(), [second, first]);
+
+    let claims = join_all((0..4).map(|_| store.claim_mail(&first, 20, 30))).await;
+    let won: Vec<_> = claims.into_iter().filter_map(Result::unwrap).collect();
+    assert_eq!(won, [Some(b"first".to_vec())]);
+
+    store.postpone_mail(&first, None, 40).await.unwrap();
+    store.remove_mail(&second).await.unwrap();
+    assert_eq!(store.due_mails(39, 9).await.unwrap(), []);
+    assert!(!store.queue_mail(&first, b"again", 0).await.unwrap());
+    assert_eq!(store.claim_mail(&first, 40, 50).await.unwrap(), Some(None));
+}

@@ -374,6 +374,7 @@ async fn exercise_recipients(store: &Store) {
         .await
         .unwrap();
     store.recipients(None, 3).await.unwrap();
+    recipients::a_queued_mail_has_one_id_and_one_sender(store).await;
 }
 
 /// Runs every statement on mail, using `count` topics starting at number `from`.
@@ -752,7 +753,7 @@ async fn every_data_table_is_accessed_by_index() {
     .await
     .unwrap();
 
-    assert_eq!(searched.len(), 54);
+    assert_eq!(searched.len(), 55);
     let counts = searched
         .iter()
         .map(|row| (row.get(0), row.get(1), row.get(2)));
@@ -776,7 +777,7 @@ fn migration_scans(table: &str) -> i64 {
         "carry_spaces" | "reviews" | "usage_history" | "quota_notices" | "space_users" => 2,
         "audit_log" => 3,
         "accepted_requests" | "changed_passes" => 2,
-        "payer_usage" | "waiting" | "deferred_spaces" => 2,
+        "payer_usage" | "waiting" | "deferred_spaces" | "queued_mails" => 2,
         "collections" | "accounts" | "notes" | "store_writers" => 2,
         _ => 1,
     }

@@ -6,6 +6,7 @@ mod cases;
 mod checks;
 mod mails;
 mod own_page;
+mod strangers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +17,7 @@ use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use testkit::stripe_server::Payment;
 
+use self::strangers::Strangers;
 use super::inbox::quoted_dollars;
 use super::model::setting;
 use super::user::User;
@@ -327,6 +329,7 @@ impl Simulation {
     }
 
     async fn run(&mut self) {
+        let mut strangers = Box::pin(Strangers::start(&mut self.world, self.seed)).await;
         let mut lives = Vec::new();
         for number in 0..USERS_PER_HOST {
             let mut life = self.sign_up(number).await;
@@ -358,6 +361,7 @@ impl Simulation {
                 self.read_mails(life);
                 self.run_stripe(life).await;
             }
+            Box::pin(strangers.let_others_pay(&self.world)).await;
             self.world.reconcile().await;
             for life in &mut lives {
                 // Every other user does nothing for long enough to go offline.
@@ -385,6 +389,7 @@ impl Simulation {
             }
             self.run_jobs(&mut lives).await;
             Box::pin(self.check(&mut lives)).await;
+            Box::pin(self.check_strangers(&mut strangers)).await;
         }
     }
 }
@@ -436,6 +441,7 @@ async fn every_status_page_mail_and_list_is_true_in_random_life_cycles() {
         "own page",
         "cancellation",
         "new address",
+        "mail to a stranger",
     ];
     let missing: BTreeSet<_> = expected
         .into_iter()

@@ -8,6 +8,7 @@ pub(crate) mod mailbox;
 pub(crate) mod offline;
 pub(crate) mod passes;
 pub(crate) mod payers;
+pub(crate) mod queued_mails;
 pub(crate) mod quota;
 pub(crate) mod recipients;
 pub(crate) mod references;

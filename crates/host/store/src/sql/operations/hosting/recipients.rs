@@ -295,10 +295,11 @@ fn find_conflict(
     list: &[RecipientRow],
     limits: RecipientLimits,
 ) -> Option<Enrollment> {
-    if let Some(row) = list
-        .iter()
-        .find(|row| row.unsubscribe_key == new.unsubscribe_key)
-    {
+    // A payer's address has another `address_key`, so the subscriber can still add the same one.
+    let is_same = |row: &&RecipientRow| {
+        row.unsubscribe_key == new.unsubscribe_key && row.address_key == new.address_key
+    };
+    if let Some(row) = list.iter().find(is_same) {
         return Some(Enrollment::Listed(row.id));
     }
     let from_source = list.iter().filter(|row| row.source == new.source).count();

@@ -252,7 +252,7 @@ impl Store {
     }
 
     #[operation("subscriptions")]
-    async fn decisions(
+    pub(super) async fn decisions(
         &self,
         after: DecisionKey,
         last_kind: i64,

@@ -4,6 +4,7 @@ pub(crate) mod admission;
 pub(crate) mod audit;
 pub(crate) mod decisions;
 pub(crate) mod erasure;
+mod erasure_lookup;
 mod sales;
 pub(crate) mod search;
 pub(crate) mod sessions;
