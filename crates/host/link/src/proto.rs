@@ -278,8 +278,8 @@ mod tests {
     const DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
     const DIGEST: &[u8; 32] = &[3; 32];
     const ID: &[u8] = b"\x08\x07";
-    /// Field 15, which no message defines.
-    const UNKNOWN: &[u8] = b"\x7a\x01x";
+    /// Field 100, which no message defines.
+    const UNKNOWN: &[u8] = b"\xa2\x06\x01x";
 
     fn check<M, P>(message: M, remaining: usize, golden: &[&[u8]], read: fn(P) -> Option<Frame<M>>)
     where
