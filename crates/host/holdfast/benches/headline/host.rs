@@ -65,6 +65,11 @@ impl Storage {
         storage
     }
 
+    /// Sets the binary for all later commands and hosts.
+    pub(crate) fn set_binary(&mut self, binary: String) {
+        self.binary = binary;
+    }
+
     /// Sets environment variables for all later commands and hosts.
     pub(crate) fn set_variables(&mut self, variables: Vec<(&'static str, String)>) {
         self.variables = variables;

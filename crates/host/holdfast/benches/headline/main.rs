@@ -11,6 +11,7 @@
 
 mod admission;
 mod against;
+mod allocations;
 mod capacity;
 mod client;
 mod cluster;
@@ -28,6 +29,7 @@ mod large;
 mod library;
 mod network;
 mod quiet;
+mod rates;
 mod reads;
 mod report;
 mod restore;
@@ -90,6 +92,7 @@ const HEADLINE: &[Scenario] = &[
     scenario!(writes::hellos, Postgres),
     scenario!(writes::bulk, Sqlite, Postgres),
     scenario!(quiet::quiet, Sqlite, Postgres),
+    scenario!(rates::rates, Sqlite, Postgres),
     scenario!(reads::live, Sqlite),
     scenario!(reads::download, Sqlite),
     scenario!(cost::cost, Postgres),
@@ -140,7 +143,7 @@ const EXTENDED: &[Scenario] = &[
 /// Runs benchmarks and prints one table. Exits with 1 if a target is missed.
 ///
 /// The variable HOLDFAST selects another host binary. The variable BASELINE names the binary that
-/// `distance` compares it with.
+/// `distance` compares it with. With MINCA_DIR, `rates` also runs upstream's host.
 #[derive(Parser)]
 #[command(bin_name = "./bench", after_help = scenario_help())]
 struct Arguments {
@@ -210,9 +213,13 @@ fn select(argument: &str) -> Vec<(&'static Scenario, Backend)> {
     runs
 }
 
+fn main() -> ExitCode {
+    allocations::run_as_host().unwrap_or_else(run_benchmarks)
+}
+
 // One thread, which leaves the other cores to the servers.
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> ExitCode {
+async fn run_benchmarks() -> ExitCode {
     let arguments = Arguments::parse();
     if let Some(arguments) = &arguments.generate {
         capacity::generate(arguments).await;

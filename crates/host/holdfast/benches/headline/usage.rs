@@ -58,6 +58,21 @@ impl CpuClock {
     }
 }
 
+/// How often the running threads of a process have gone to sleep.
+pub(crate) fn thread_sleeps(pid: u32) -> f64 {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
+        .unwrap()
+        .flatten();
+    let sleeps = threads.filter_map(|thread| {
+        let status = std::fs::read_to_string(thread.path().join("status")).ok()?;
+        let count = status
+            .lines()
+            .find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
+        count.trim().parse::<f64>().ok()
+    });
+    sleeps.sum()
+}
+
 /// The bytes that a process has caused to be written to a disk.
 pub(crate) fn written_bytes(pid: u32) -> f64 {
     let io = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap();

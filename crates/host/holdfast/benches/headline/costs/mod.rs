@@ -25,6 +25,7 @@ pub(crate) type Part = (&'static str, fn(&str) -> LocalBoxFuture<'_, Vec<Cost>>)
 
 pub(crate) const PARTS: &[Part] = &[
     ("writes", |binary| Box::pin(run(binary, writes))),
+    ("rates", |binary| Box::pin(crate::rates::costs(binary))),
     ("live", |binary| Box::pin(run(binary, live))),
     ("download", |binary| Box::pin(run(binary, download))),
     ("collections", |binary| Box::pin(run(binary, transfers))),
