@@ -111,7 +111,12 @@ fn reserialize(mut example: Value) -> Value {
         fund: parsed.fund,
         limits: parsed.limits,
     };
-    serde_json::from_str(&ours.to_json()).unwrap()
+    let mut ours: Value = serde_json::from_str(&ours.to_json()).unwrap();
+    // Holdfast's only line says that it runs no bots.
+    if let Some(Value::Object(fund)) = ours.get_mut("fund") {
+        fund.remove("lines");
+    }
+    ours
 }
 
 fn without_bots(mut fund: Value) -> Value {
