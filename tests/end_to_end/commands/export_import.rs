@@ -14,8 +14,8 @@ use store::{PostgresReader, SpaceReader, SqliteReader};
 use testkit::postgres_server::Server;
 
 use crate::support::{
-    BINARY, FileFixture, Initiator, Kit, PopulatedHost, WAIT, body, content,
-    new_account_with_space, now, output_text, populate, tamper, texts,
+    BINARY, FileFixture, Initiator, Kit, PopulatedHost, WAIT, back_up, body, content,
+    new_account_with_space, now, output_text, populate, roll_back, tamper, texts,
 };
 
 /// Runs the binary with the host's data folder and database.
@@ -123,6 +123,25 @@ async fn an_export_leaves_out_a_damaged_row_and_fails() {
     assert!(!output.status.success(), "{text}");
     assert!(text.contains(&format!(" {intact} versions in ")), "{text}");
     assert!(text.contains("1 version left out"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_export_from_a_database_that_was_rolled_back_says_so_and_fails() {
+    let mut source = populate(Kit::start().await, Visibility::Private, 10).await;
+    back_up(&source.kit).await;
+    source
+        .device
+        .create("app.note", body("later"), now())
+        .unwrap();
+    source.kit.sync(&mut source.device).await;
+    source.kit.host().control().flush().await.unwrap();
+    roll_back(&mut source.kit).await;
+
+    let export = ["export", &source.space.id().to_string(), "--to", "-"];
+    let output = holdfast(&source.kit, &export).await;
+    let text = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success(), "{text}");
+    assert!(text.contains("older than the bucket"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,6 +4,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use backup::{ArchiveWriter, ExportGaps, ExportStats, FileExportStats};
@@ -20,6 +21,9 @@ use units::plural;
 
 /// Only the owner may read or write the archive.
 const FILE_MODE: u32 = 0o600;
+
+/// An export must also work while the bucket hangs.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Arguments of `holdfast export`.
 #[derive(Clone, Debug, clap::Args)]
@@ -52,7 +56,7 @@ struct Exported {
 }
 
 /// Exports the spaces and prints a summary of each. Returns false if a version or a file is
-/// damaged, or if a file is lost.
+/// damaged, if a file is lost, or if the database is older than the bucket.
 ///
 /// # Errors
 /// A space is not hosted or still needs a restore, or the database, the bucket or the output
@@ -83,7 +87,35 @@ pub async fn run(args: &ExportArgs, config: &Config) -> Result<bool> {
             print_line(summary)?
         }
     }
+
+    match tokio::time::timeout(BUCKET_TIMEOUT, is_rolled_back(config)).await {
+        Ok(Ok(false)) => {}
+        Ok(Ok(true)) => {
+            eprint_line(
+                "The archive may lack recent versions, because the database is older than the \
+                 bucket. Start the host, which recovers from the bucket, and export again.",
+            );
+            is_intact = false;
+        }
+        Ok(Err(_)) | Err(_) => eprint_line(
+            "The bucket cannot be read, so it is unknown whether the database has lost recent \
+             versions. Run `holdfast doctor`.",
+        ),
+    }
     Ok(is_intact)
+}
+
+async fn is_rolled_back(config: &Config) -> Result<bool> {
+    // A snapshot could be older than a running host's latest checkpoint.
+    let database = match config.postgres()? {
+        Some(_) => Database::open_unlocked(config).await?,
+        None => Database::observe_sqlite(config).await?,
+    };
+    let opened = CommandBucket::open(config).await?;
+    let status = opened.bucket.checkpoint_status(database.store()).await;
+    opened.close().await;
+    database.close().await;
+    Ok(status?.needs_recovery())
 }
 
 async fn export(args: &ExportArgs, config: &Config) -> Result<Vec<Exported>> {
