@@ -60,11 +60,15 @@ globalThis.WebSocket = class extends WebSocket {
       event.stopImmediatePropagation();
       hold.deliveries.push(() => this.dispatchEvent(new MessageEvent("message", { data: event.data })));
     });
-    for (const type of ["open", "close"]) this.addEventListener(type, () => this.#record("received", { type }));
+    this.addEventListener("close", () => this.#record("received", { type: "close" }));
   }
 
   override send(data: Parameters<WebSocket["send"]>[0]): void {
-    if (typeof data === "string") this.#device ||= JSON.parse(data).did ?? "";
+    // Only the handshake names the device.
+    if (typeof data === "string" && !this.#device) {
+      this.#device = JSON.parse(data).did ?? "";
+      this.#record("received", { type: "open" });
+    }
     const message = this.#recordFrame("sent", data);
     if (!dropSent.has(message?.type ?? "")) super.send(data);
   }
