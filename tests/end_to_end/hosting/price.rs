@@ -34,6 +34,10 @@ async fn a_rise_and_approval_wait_and_doctor_says_so() {
 
     let host = machine.run_until(host, 2).await;
     eventually!(doctor().contains("This is announced"));
+    let says = |line: &[&str], text: &str| machine.member("device", line).unwrap().contains(text);
+    for line in [&["sync"][..], &["host", "status"]] {
+        eventually!(says(line, "Storage then costs $3 per GB"));
+    }
     assert!(has_price("1").await);
     let _host = machine.run_until(host, 33).await;
     eventually!(has_price("3").await);
@@ -49,4 +53,31 @@ async fn a_rise_and_approval_wait_and_doctor_says_so() {
     );
     machine.query(&insert).await;
     assert!(doctor().contains("keeps, but does not apply: discount."));
+}
+
+#[tokio::test]
+async fn the_command_doctor_and_the_client_state_a_closing_date() {
+    let machine = Machine::new(&["--billing-price-per-gb=1"]);
+    let _host = machine.serve(0);
+    machine.subscribe().await;
+    let run = |line: &str| {
+        let mut words = line.split(' ');
+        let mut command = holdfast(&machine.path("data"), words.next().unwrap());
+        output_text(&command.args(words).output().unwrap())
+    };
+
+    let date = units::format_date(clock::unix_seconds() + 40 * 86_400);
+    let preview = run(&format!("admin close {date}"));
+    assert!(preview.contains("1 subscription after") && preview.contains("nothing was changed"));
+    assert!(run("admin close").contains("not closing"));
+
+    let summary = format!("The last day of service is {date}. Keep the host running until");
+    assert!(run(&format!("admin close {date} --yes")).contains(&summary));
+    assert!(run("doctor --hosting-enabled=true --billing-price-per-gb=1").contains(&summary));
+    for line in [&["sync"][..], &["host", "status"]] {
+        let notice = format!("Hosting ends on {date}, because the host closes down");
+        eventually!(machine.member("device", line).unwrap().contains(&notice));
+    }
+
+    assert!(run("admin close --withdraw --yes").contains("not closing"));
 }

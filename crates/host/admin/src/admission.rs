@@ -79,6 +79,9 @@ pub(super) struct ListAccountsQuery {
 pub struct PayingAccountsView {
     /// Their DIDs. An account with several subscriptions may be repeated.
     pub accounts: Vec<String>,
+    /// How many other subscriptions of this page are in service, and would be excluded.
+    #[serde(default)]
+    pub excluded: usize,
     /// The `after` of the next page. Null on the last page.
     pub next: Option<String>,
 }
@@ -136,10 +139,11 @@ pub(super) async fn list_paying_accounts(
 ) -> Result<Json<PayingAccountsView>, AdminError> {
     let after = query.after.as_deref().map(SubscriptionId::parse);
     let after = after.transpose().map_err(AdminError::invalid)?;
-    let (accounts, next) = admin.service()?.unadmitted_payers(after.as_ref()).await?;
+    let page = admin.service()?.unadmitted(after.as_ref()).await?;
     Ok(Json(PayingAccountsView {
-        accounts: accounts.iter().map(Did::to_string).collect(),
-        next: next.map(|id| id.to_string()),
+        accounts: page.payers.iter().map(Did::to_string).collect(),
+        excluded: page.others,
+        next: page.next.map(|id| id.to_string()),
     }))
 }
 

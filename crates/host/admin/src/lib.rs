@@ -14,6 +14,7 @@ mod audit;
 mod audit_writer;
 mod books;
 mod bucket;
+mod closing;
 mod cluster;
 mod console;
 mod credit_notes;
@@ -66,6 +67,7 @@ pub use address_removal::{AddressRemovalRequest, AddressesView};
 pub use addresses::AddressList;
 pub use admission::{AccountView, PayingAccountsView};
 pub use audit::AuditView;
+pub use closing::{ClosingRequest, ClosingView};
 pub use cluster::{ClusterView, LeaseView, WorkerView};
 pub use diagnosis::{DiagnosisView, FindingView, Severity, SpaceStateView};
 pub use erasure::{ErasureRequest, ErasureView};
@@ -241,6 +243,9 @@ fn operations() -> Vec<(Role, UtoipaMethodRouter)> {
         (Role::Viewer, routes!(payers::get_top)),
         (Role::Viewer, routes!(payers::get_sign_ups)),
         (Role::Admin, routes!(payers::set_sign_ups)),
+        (Role::Viewer, routes!(closing::get_closing)),
+        (Role::Admin, routes!(closing::set_closing)),
+        (Role::Admin, routes!(closing::withdraw_closing)),
         (Role::Viewer, routes!(suspensions::list_suspensions)),
         (Role::Support, routes!(suspensions::suspend)),
         (Role::Support, routes!(suspensions::lift_suspension)),

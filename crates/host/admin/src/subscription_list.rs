@@ -198,7 +198,10 @@ impl Admin {
         limit: usize,
         now: u64,
     ) -> Result<Vec<Candidate>, AdminError> {
+        let closes_at = self.service()?.policy().closing.date();
         let payment_state = match selection.filter {
+            // The indexes know only the ledgers' dates.
+            Filter::State(ServiceState::Lapsed) if closes_at.is_some_and(|at| at < now) => None,
             Filter::State(ServiceState::Active) => Some(State::Active),
             Filter::State(ServiceState::Grace) => Some(State::Grace),
             Filter::State(ServiceState::Lapsed) => Some(State::Lapsed),

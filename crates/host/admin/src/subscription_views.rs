@@ -113,7 +113,7 @@ impl From<&Renewal> for MonthlyPaymentView {
 /// An end of service and its deletion date. Times are in seconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NoticeView {
-    /// `lapsed`, `left`, `notAllowed`, `idle`, `quota`, `sharedSpaceLimit`, `removed` or
+    /// `lapsed`, `left`, `notAllowed`, `closed`, `idle`, `quota`, `sharedSpaceLimit`, `removed` or
     /// `passDeleted`.
     pub cause: String,
     /// When the service ends or ended.

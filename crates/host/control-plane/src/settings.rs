@@ -1,5 +1,7 @@
 //! The settings of the hosting API, the pages and the mails.
 
+use minca_hosting::policy::{Policy, SharedPolicy};
+
 /// The host's public description and rate limits.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -26,4 +28,12 @@ pub struct Settings {
     pub carry_calls_per_hour: u32,
     /// The limit on new subscriptions per address, across all processes.
     pub new_subscriptions_per_day: u32,
+}
+
+impl Settings {
+    /// The operator's text for the price, if there is one. It is held back for as long as the price
+    /// in the same settings, `own`, is not `in_force`.
+    pub(crate) fn price_text(&self, in_force: &SharedPolicy, own: &Policy) -> Option<&str> {
+        Some(&*self.price).filter(|text| !text.is_empty() && in_force.is_offered(own))
+    }
 }

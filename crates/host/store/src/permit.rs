@@ -44,7 +44,7 @@ pub enum Purpose {
     ReportAbsence,
     /// Lower a subscription's rate, because it seems to store less.
     ChargeLess(SubscriptionId),
-    /// Put changed prices and terms in force.
+    /// Put changed prices and terms in force, or change the closing date.
     ChargeNewPrices,
     /// Give a notice, end a service or cancel a monthly payment.
     Notify(SubscriptionId),

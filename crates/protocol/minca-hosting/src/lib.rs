@@ -16,6 +16,8 @@
 //! - [`shared_space_limit`] decides when a shared space on the free tier must pay for itself.
 //! - [`description`] serializes the host's public description, and [`device`] parses it.
 //! - [`commitments`] delays the changes of settings that take something from subscribers.
+//! - [`closing`] has the date on which the host closes down.
+//! - [`projection`] predicts a subscription's dates under both.
 //! - [`payment`] validates a request to pay into a balance.
 //! - [`wallet`] has the invoices for payments from a wallet, and matches transfers with them.
 //! - [`pool`] lets the subscriptions with the same carry space pay for it once.
@@ -58,6 +60,6 @@ pub mod wallet;
 pub use auth::{replay, request};
 pub use carry::{attach, carry_space};
 pub use subscription::{
-    actions, commitments, debits, document, lifecycle, policy, pool, reader, references, retention,
-    self_funded, standing, status, wording,
+    actions, closing, commitments, debits, document, lifecycle, policy, pool, projection, reader,
+    references, retention, self_funded, standing, status, wording,
 };

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use minca_record::content_id::ContentId;
 
 use crate::allowances::ceiling_of;
-use crate::billing::{self, Change, Entry, Event, Money, Posting, Tariff};
+use crate::billing::{self, Entry, Event, Money, Posting, Tariff};
 use crate::constants::DAY;
 use crate::policy::Policy;
 use crate::quota::{Limits, PassState};
@@ -207,17 +207,20 @@ impl<'a> OfflineTariff<'a> {
     /// What the subscriber must pay for `spaces`. Amounts are in whole dollars, so that they do not
     /// reveal a balance, and at least the host's minimum.
     pub fn quote(&self, spaces: &[OfflineSpace]) -> Quote {
+        // A service whose end has yet to be recorded has no time offline that could be quoted.
+        let is_online = spaces.is_empty() && self.subscription.is_served();
+        if is_online || self.policy.closing.date().is_some() {
+            return Quote::default();
+        }
+
         // The payment may arrive after a quota notice has ended.
         let tariff = OfflineTariff {
             free_bytes: self.lasting_free_bytes,
             ..self.clone()
         };
-        let coming = self
-            .policy
-            .price_changes
-            .rises()
-            .map(|rise| rise.price.pricing);
-        let pricings = coming.chain([self.policy.pricing]).flatten();
+        let announced = self.policy.price_changes.announced;
+        let coming = announced.and_then(|rise| rise.price.pricing);
+        let pricings = coming.into_iter().chain(self.policy.pricing);
         let minimum = pricings.map(|pricing| pricing.min_payment).max();
         let round = |amount: Money| Some(amount.next_dollar().max(minimum?));
         let ends = spaces.iter().map(|space| self.end(space));
@@ -242,27 +245,30 @@ impl<'a> OfflineTariff<'a> {
         } else {
             charge < NEGLIGIBLE
         };
-        Some(charge - self.balance_at(at)).filter(|missing| !is_free && *missing >= Money::ZERO)
+        let amount = (self.subscription).projected_amount(self.policy, at, self.now);
+        Some(charge - amount).filter(|missing| !is_free && *missing >= Money::ZERO)
     }
 
-    /// The balance at `at`, which a coming rise lowers while other spaces are online.
-    fn balance_at(&self, at: u64) -> Money {
+    /// The part of `charge` that is waived, because the balance lacks it only since a rise has made
+    /// the spaces that stayed online cost more. An earlier quote did not know of that rise.
+    fn waiver(&self, charge: Money) -> Money {
         let subscription = self.subscription;
-        let mut balance = *subscription.ledger.balance();
-        for rise in self.policy.price_changes.rises() {
-            if rise.at < at && self.now < at && subscription.is_served() {
-                let bytes = subscription.ledger.terms().bytes;
-                let rate = rise.price.monthly_rate(&subscription.id, bytes);
-                balance.apply(Change::Rate(rate), rise.at);
-            }
-        }
-        balance.amount(at)
+        let Some(rise_at) = self.policy.price_changes.last_rise_at() else {
+            return Money::ZERO;
+        };
+        let terms = subscription.ledger.terms();
+        let quoted = self.policy.offline_price(self.ended_at);
+        let extra_rate = terms.monthly_rate - quoted.monthly_rate(&subscription.id, terms.bytes);
+        let extra = extra_rate.over(self.now.saturating_sub(rise_at));
+        let missing = charge + NEGLIGIBLE - subscription.ledger.balance().amount(self.now);
+        extra.min(missing).min(charge).max(Money::ZERO)
     }
 
     /// The charge for bringing `spaces` back at `at`.
     fn charge(&self, spaces: &[OfflineSpace], at: u64) -> Money {
         let subscription = self.subscription;
-        if subscription.granted_until(self.policy) >= self.now {
+        let free_until = subscription.granted_until(self.policy);
+        if free_until.max(self.policy.spares_until()) >= at {
             return Money::ZERO;
         }
         let mut spaces: Vec<_> = spaces.iter().collect();
@@ -283,15 +289,19 @@ impl<'a> OfflineTariff<'a> {
                 free_account_bytes: 0,
             };
             let rate = tariff.rate(space.bytes.saturating_sub(free_bytes));
+            let since = space.since.max(self.policy.closing.withdrawn_at());
             let end = at.min(self.end(space));
             // The provider may give up at any time, so a quote does not count on it.
             let collected = collection.map_or(0, |period| {
-                (end.min(period.until).min(self.now)).saturating_sub(space.since.max(period.from))
+                (end.min(period.until).min(self.now)).saturating_sub(since.max(period.from))
             });
             let waived = rate.min(free_rate);
-            let seconds = end.saturating_sub(space.since);
+            let seconds = end.saturating_sub(since);
             charge = charge + waived.over(seconds - collected) + (rate - waived).over(seconds);
             (free_bytes, free_rate) = (free_bytes.saturating_sub(space.bytes), free_rate - waived);
+        }
+        if at == self.now {
+            charge = charge - self.waiver(charge);
         }
         charge
     }

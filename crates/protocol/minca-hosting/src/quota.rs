@@ -29,6 +29,8 @@ pub struct Limits {
     pub has_notice_ended: bool,
     /// Whether a space that is offline stays so until that time is paid for.
     pub charges_offline_time: bool,
+    /// See [`Policy::spares_until`].
+    pub spared_until: u64,
     /// The time, in Unix seconds.
     pub now: u64,
 }
@@ -139,6 +141,7 @@ impl Limits {
             is_free_tier: plans.any(|plan| plan.is_some()),
             has_notice_ended: false,
             charges_offline_time: policy.pricing.is_some(),
+            spared_until: policy.spares_until(),
             now,
         }
     }

@@ -2,8 +2,8 @@
 //!
 //! A mail is due when the balance reaches a new [`Stage`], when a notice opens or becomes more
 //! urgent, when a notice's end of service moves, when a notice has its outcome, when the payer meets
-//! a limit, when a rise in price is announced, and after an [`Action`]. Every mail states all open
-//! notices. Times are in Unix seconds.
+//! a limit, when a rise in price is announced, when a closing date is set or withdrawn, and after
+//! an [`Action`]. Every mail states all open notices. Times are in Unix seconds.
 
 use std::fmt;
 
@@ -145,6 +145,15 @@ pub enum Outcome {
     Deleted,
 }
 
+/// A change of the host's closing date.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClosingNews {
+    /// The host closes down at this time.
+    Closes(u64),
+    /// The host stays open after all.
+    Withdrawn,
+}
+
 /// The content of a mail, apart from the subscription's notices.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reminder {
@@ -170,6 +179,8 @@ pub struct Reminder {
     pub is_full: bool,
     /// A rise in price that affects the subscription, and that the address was not told of.
     pub rise: Option<Rise>,
+    /// What the address was not told about the host's closing.
+    pub closing: Option<ClosingNews>,
     /// Whether the account has a new address.
     pub has_new_address: bool,
     /// Whether a monthly payment was cancelled through one of its addresses.
@@ -215,6 +226,9 @@ pub struct Progress {
     /// The date of the last rise in price that was mailed.
     #[serde(skip_serializing_if = "Option::is_none")]
     rise_at: Option<u64>,
+    /// The closing date that was last mailed, unless its withdrawal was too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    closes_at: Option<u64>,
     /// The keys of the actions that need no mail to this address.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     known_actions: Vec<String>,
@@ -370,12 +384,28 @@ impl Progress {
             return Step::Remove;
         }
 
+        let closes_at = policy.closing.date();
+        let closing = (closes_at != self.closes_at)
+            .then(|| closes_at.map_or(ClosingNews::Withdrawn, ClosingNews::Closes));
+
         let Some(subscription) = subscription else {
             return match self.orphaned_at {
+                // A ledger outlives its subscription, and may have money to refund.
+                Some(_) if closing.is_some() => Step::Send(
+                    Reminder {
+                        closing,
+                        ..Reminder::default()
+                    },
+                    Progress {
+                        closes_at,
+                        ..self.clone()
+                    },
+                ),
                 Some(_) => Step::Wait,
                 None => {
                     let next = Progress {
                         orphaned_at: Some(now),
+                        closes_at: self.closes_at,
                         known_actions: self.known_actions.clone(),
                         is_unannounced: self.is_unannounced,
                         is_payer: self.is_payer,
@@ -407,7 +437,9 @@ impl Progress {
         notices.retain(|notice| reader.hears_of(notice.cause));
         let balance = low_balance(subscription, policy, now);
         let (stage, is_stage_due) = self.next_stage(subscription, balance, policy, now);
-        let is_failing = lifecycle.renewals.iter().any(|renewal| renewal.is_failing);
+        // A host that is closing asks for no money.
+        let takes_money = closes_at.is_none();
+        let is_failing = takes_money && lifecycle.renewals.iter().any(|renewal| renewal.is_failing);
 
         let unmailed = |at: u64, mailed: u64| {
             let is_new = at > 0 && (mailed == 0 || at.saturating_sub(mailed) >= LIMIT_MAIL_SECONDS);
@@ -422,19 +454,23 @@ impl Progress {
             |notice: &Notice| notice.cause.is_undone_by_payment() && notice.ends_at < deposited_at;
         let failure = lifecycle
             .failed_payment(now)
-            .filter(|failure| Some(failure.at) > self.failed_at);
+            .filter(|failure| takes_money && Some(failure.at) > self.failed_at);
         let rise = (policy.price_changes.announced).filter(|rise| {
             self.rise_at != Some(rise.at) && rise.affects(subscription, bytes, policy)
         });
         let actions = || self.new_actions(lifecycle, now);
         let mut reminder = reader.restrict_reminder(Reminder {
             rise,
+            closing,
             has_new_address: actions().any(|action| action.cancelled.is_none()),
             has_cancellation: actions().any(|action| action.cancelled.is_some()),
             failed_payment: failure.map(|failure| failure.amount),
-            is_renewal_paused: lifecycle.renewals.iter().any(is_paused)
+            is_renewal_paused: takes_money
+                && lifecycle.renewals.iter().any(is_paused)
                 && lifecycle.left_at.is_none(),
-            is_payment_short: deposited_at > self.deposited_at && notices.iter().any(is_unresolved),
+            is_payment_short: takes_money
+                && deposited_at > self.deposited_at
+                && notices.iter().any(is_unresolved),
             outcome: self.outcome(subscription, &notices, now),
             is_slowed: slowed_at.is_some(),
             is_full: refused_at.is_some(),
@@ -470,6 +506,7 @@ impl Progress {
             || reminder.rise.is_some()
             || reminder.has_new_address
             || reminder.has_cancellation
+            || closing.is_some()
             || reminder.outcome.is_some();
         let is_limited = reminder.is_slowed || reminder.is_full;
         let is_due = is_stage_due || has_news || is_limited || reminder.notice.is_some();
@@ -498,6 +535,7 @@ impl Progress {
             orphaned_at: is_orphan.then(|| self.orphaned_at.unwrap_or(now)),
             failed_at: failure.map(|failure| failure.at).or(self.failed_at),
             rise_at: rise.map(|rise| rise.at).or(self.rise_at),
+            closes_at,
             known_actions: (lifecycle.completed_actions(now))
                 .map(|action| action.key().to_owned())
                 .collect(),
@@ -600,28 +638,17 @@ fn is_closer(notice: &Notice, told: &Notice) -> bool {
 
 /// When the paid time ends. `None` if there never was any, or if nobody needs to pay.
 fn runs_out_at(subscription: &Subscription, policy: &Policy, now: u64) -> Option<u64> {
-    let (granted_until, end) = match policy.free_tier_for(&subscription.id) {
-        Some(tier) => {
-            let grace = tier.grace_days.saturating_mul(DAY);
-            let end = subscription.unpaid_from().saturating_add(grace);
-            (subscription.paid_until, end)
-        }
-        None => (
-            subscription.granted_until(policy),
-            subscription.lapses_at(policy),
-        ),
-    };
+    let projection = subscription.project(policy, now);
+    let end = (projection.lapses_at).or_else(|| projection.quota_applies_at(u64::MAX, policy));
+    let renewed_until = end.and_then(|end| projection.renewed_until(end));
     let lifecycle = &subscription.lifecycle;
-    let is_renewed = subscription.renewed_until(end).is_some_and(|at| at > now);
     let is_exempt = policy.is_free
+        || policy.closing.date().is_some()
         || lifecycle.is_on_hold()
         || lifecycle.ending().is_some()
         || subscription.data_deleted_at().is_some();
-    let at = granted_until.max(match subscription.active_pool() {
-        Some(pool) => pool.paid_until,
-        None => subscription.ledger.balance().depleted_at(),
-    });
-    (at > 0 && !is_exempt && !is_renewed).then_some(at)
+    let at = projection.runs_out_at;
+    (at > 0 && !is_exempt && renewed_until <= Some(now)).then_some(at)
 }
 
 fn paid_stage(remaining_seconds: u64) -> Stage {
@@ -642,9 +669,9 @@ fn low_balance(subscription: &Subscription, policy: &Policy, now: u64) -> Option
         (State::Grace, _) => Some(LowBalance::Grace),
         (State::Active, Some(Plan::Free)) => Some(LowBalance::FreePlan(at)),
         // Only a monthly payment that is due keeps the paid plan.
-        (State::Active, Some(Plan::Paid)) if at < now => {
-            Some(LowBalance::RunsOut(subscription.unpaid_from()))
-        }
+        (State::Active, Some(Plan::Paid)) if at < now => Some(LowBalance::RunsOut(
+            subscription.project(policy, now).unpaid_from,
+        )),
         (State::Active, _) => {
             (at.saturating_sub(now) <= FIRST_WARNING_SECONDS).then_some(LowBalance::RunsOut(at))
         }

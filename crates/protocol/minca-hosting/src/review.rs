@@ -5,6 +5,7 @@ use minca_record::content_id::ContentId;
 
 use crate::constants::{DAY, HOUR};
 use crate::policy::{FreeTier, Policy};
+use crate::projection::Projection;
 use crate::quota::{BlockingLimit, Limits, PassState, QuotaReport, RequestedSpace};
 use crate::retention::{Cause, Clocks, Ending, NOTICE_SECONDS};
 use crate::shared_space_limit::SharedSpaceLimit;
@@ -82,7 +83,8 @@ impl Usage {
     /// Applies `limits`, and the quota notice if it has ended at `now`.
     pub fn evaluate(&self, limits: &Limits, now: u64) -> QuotaReport {
         let limits = Limits {
-            has_notice_ended: self.notice.is_some_and(|notice| notice.until <= now),
+            has_notice_ended: (self.notice)
+                .is_some_and(|notice| notice.until.max(limits.spared_until) <= now),
             ..*limits
         };
         QuotaReport::evaluate(&limits, self.carry_space_bytes, &self.passed)
@@ -197,16 +199,40 @@ impl Outlook<'_> {
 
         let mut endings: Vec<_> = self.usage.retained().map(|(_, ending)| ending).collect();
         endings.extend(lifecycle.ending());
-        let lapse = self.lapse().filter(|_| lifecycle.stopped.is_none());
-        let mut deadlines: Vec<_> = lapse
-            .map(|lapse| lapse.at.saturating_add(1))
-            .into_iter()
-            .collect();
-        let forecasts = (lapse.into_iter().chain(self.idleness()))
-            .chain(self.quota())
-            .chain(self.shared_spaces());
+        let policy = self.policy;
+        if let Some(at) = policy.closing.date() {
+            // Nothing else ends a service before that, except the end of its admission.
+            let cause = Cause::Closed;
+            let excluded = self.exclusion().filter(|exclusion| exclusion.at < at);
+            let ending = excluded.unwrap_or(Ending { cause, at });
+            if lifecycle.ending().is_some() {
+                return (endings, None);
+            }
+            endings.push(ending);
+            return (endings, Some(poll(ending.at.saturating_add(1), clocks)));
+        }
+
+        let projection = subscription.project(policy, clocks.now);
+        let lapse = projection.lapses_at.map(|at| Ending {
+            cause: Cause::Lapsed,
+            at,
+        });
+        let ends = lapse.into_iter().chain(self.exclusion());
+        let end = ends.min_by_key(|end| end.at);
+        let end = end.filter(|_| lifecycle.stopped.is_none());
+        let mut deadlines: Vec<_> = end.iter().map(|end| end.at.saturating_add(1)).collect();
+        // A rise that is late moves the dates once the first of them has passed.
+        let moves_at = [projection.runs_out_at, policy.spares_until()];
+        deadlines.extend(moves_at.into_iter().filter(|at| *at > clocks.now));
+
+        let limits = (self.idleness().into_iter())
+            .chain(self.quota(&projection))
+            .chain(self.shared_spaces())
+            .filter(|limit| policy.free_tier_at(limit.at).is_some())
+            .filter(|limit| end.is_none_or(|end| limit.at < end.at));
+        let forecasts = end.into_iter().chain(limits);
         for forecast in forecasts.filter(|_| lifecycle.ending().is_none()) {
-            let (opens_at, now) = self.opening_time(forecast);
+            let (opens_at, now) = self.opening_time(forecast, &projection);
             if opens_at <= now {
                 endings.push(forecast);
             } else {
@@ -220,7 +246,10 @@ impl Outlook<'_> {
     }
 
     /// When the notice for `forecast` opens, and the clock that this is compared with.
-    fn opening_time(&self, forecast: Ending) -> (u64, u64) {
+    fn opening_time(&self, forecast: Ending, projection: &Projection) -> (u64, u64) {
+        if forecast.cause == Cause::NotAllowed {
+            return (0, self.clocks.now);
+        }
         if forecast.cause == Cause::Idle {
             // Nobody could sync during an outage, and the account must not be warned while in use.
             let lead = NOTICE_SECONDS.min(self.policy.idle_seconds().unwrap_or(0) / 2);
@@ -231,8 +260,8 @@ impl Outlook<'_> {
         let lead = NOTICE_SECONDS + if is_open { HYSTERESIS_SECONDS } else { 0 };
         let is_paid_plan = self.subscription.plan(self.policy, self.clocks.now) == Some(Plan::Paid);
         let renewed_until = match forecast.cause {
-            Cause::Lapsed => self.subscription.renewed_until(forecast.at),
-            Cause::Quota if is_paid_plan => self.subscription.renewed_until(forecast.at),
+            Cause::Lapsed => projection.renewed_until(forecast.at),
+            Cause::Quota if is_paid_plan => projection.renewed_until(forecast.at),
             _ => None,
         };
         // A renewal that does not arrive must leave time for a warning.
@@ -241,13 +270,10 @@ impl Outlook<'_> {
         (opens_at, self.clocks.now)
     }
 
-    fn lapse(&self) -> Option<Ending> {
-        let subscription = self.subscription;
-        let policy = self.policy;
-        let can_lapse = !policy.is_free && policy.free_tier_for(&subscription.id).is_none();
-        can_lapse.then(|| Ending {
-            cause: Cause::Lapsed,
-            at: subscription.lapses_at(policy),
+    fn exclusion(&self) -> Option<Ending> {
+        Some(Ending {
+            cause: Cause::NotAllowed,
+            at: self.subscription.excluded_from(self.policy)?,
         })
     }
 
@@ -259,21 +285,24 @@ impl Outlook<'_> {
     }
 
     /// When the free quota will withhold a space that is hosted now.
-    fn quota(&self) -> Option<Ending> {
+    fn quota(&self, projection: &Projection) -> Option<Ending> {
         let subscription = self.subscription;
         let usage = self.usage;
-        let tier = self.policy.free_tier_for(&subscription.id)?;
-        let notice_until = usage.notice.map(|notice| notice.until);
+        let policy = self.policy;
+        policy.free_tier_for(&subscription.id)?;
 
-        let (quota, at) = match self.limits.quota {
-            Some(quota) => (quota, notice_until?),
-            None => {
-                let unpaid_from = subscription.unpaid_from();
-                let after_grace = unpaid_from.saturating_add(tier.grace_days.saturating_mul(DAY));
-                let at = notice_until.map_or(after_grace, |until| until.max(unpaid_from));
-                (subscription.quota.unwrap_or(tier.account_bytes), at)
+        let at = match (usage.notice, self.limits.quota) {
+            (Some(notice), Some(_)) => notice.until,
+            (Some(notice), None) => notice.until.max(projection.unpaid_from),
+            (None, Some(_)) => return None,
+            (None, None) => {
+                let bytes = usage.evaluate(self.limits, self.clocks.trusted).bytes;
+                projection.quota_applies_at(bytes, policy)?
             }
         };
+        let at = at.max(self.limits.spared_until);
+        let quota = self.limits.quota.or(subscription.quota);
+        let quota = quota.unwrap_or(policy.free_tier_at(at)?.account_bytes);
 
         let limits = Limits {
             quota: Some(quota),
@@ -295,8 +324,9 @@ impl Outlook<'_> {
     }
 }
 
-/// A deadline that only the retention clock has not reached is polled.
-fn poll(at: u64, clocks: Clocks) -> u64 {
+/// When to look at the deadline `at` next. One that only the retention clock has not reached is
+/// polled.
+pub fn poll(at: u64, clocks: Clocks) -> u64 {
     if at > clocks.now {
         at
     } else {

@@ -61,6 +61,10 @@ fn example_arguments(
         "dismiss_transfer" => (transfer, Value::Null),
         "rescan" => (String::new(), json!({ "days": 1 })),
         "set_sign_ups" => (String::new(), json!({ "per_day": 5 })),
+        "set_closing" => (
+            String::new(),
+            json!({ "date": clock::unix_seconds() + 40 * 86_400 }),
+        ),
         "set_quota" => (SUBSCRIPTION.to_owned(), json!({ "bytes": 5 })),
         "set_paid_until" => (
             SUBSCRIPTION.to_owned(),
@@ -79,6 +83,8 @@ fn example_arguments(
         | "export_usage"
         | "get_top"
         | "get_sign_ups"
+        | "get_closing"
+        | "withdraw_closing"
         | "list_accounts"
         | "list_paying_accounts"
         | "list_operators"

@@ -111,6 +111,13 @@ fn remedy(notice: &HostNotice) -> String {
         Warning::AmountDue(amount) | Warning::Offer(amount, _) => {
             return format!("Run `holdfast member host pay {url} {amount}{space}`");
         }
+        Warning::Rise(_) => {
+            return format!(
+                "`holdfast member host status` shows how long the balance lasts, and `holdfast member \
+                 host pay {url} <dollars>{space}` adds to it"
+            );
+        }
+        Warning::Closing(_) => (Cause::Closed, Vec::new()),
         Warning::Deleted(_) => return upload_again(url),
         Warning::Limit(limit) => {
             let remedy = limit.remedy();
@@ -151,6 +158,9 @@ fn remedy_for(cause: Cause, url: &str, space: Option<String>) -> String {
              the price of bringing it back in `holdfast member host status`"
         ),
         (Cause::NotAllowed, _) => "To keep it there, contact the host's operator".to_owned(),
+        (Cause::Closed, _) => {
+            "To keep it online, add another host with `holdfast member host use <url>`".to_owned()
+        }
         (Cause::Idle, _) => "Any sync withdraws this notice".to_owned(),
         (Cause::Quota, _) => format!(
             "To keep everything online, pay with {pay}, or remove data before it goes offline"

@@ -7,10 +7,11 @@ use minca_hosting::billing::Money;
 use minca_hosting::limits_report::LimitWarning;
 use minca_hosting::retention;
 use minca_hosting::retention::Cause;
-use minca_hosting::status::{OverSpace, QuotaNotice, StatedNotice, Status};
+use minca_hosting::status::{OverSpace, QuotaNotice, StatedNotice, StatedRise, Status};
 use minca_hosting::subscription::SubscriptionId;
+use minca_hosting::wording::describe_closing;
 use minca_record::content_id::ContentId;
-use units::format_date;
+use units::{describe_size, format_date};
 
 /// A warning from a host. Its `Display` form states the cause and the dates, but no remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +47,10 @@ pub enum Warning {
     Offer(Money, Vec<ContentId>),
     /// The retention of all the subscription's data ended at this time, in Unix seconds.
     Deleted(u64),
+    /// The host has announced a rise in price that affects the subscription.
+    Rise(StatedRise),
+    /// The host closes down at this time, in Unix seconds, and no notice says so.
+    Closing(u64),
 }
 
 impl HostNotice {
@@ -106,6 +111,11 @@ impl HostNotice {
                 .filter(|_| is_account)
                 .map(Warning::Deleted),
         );
+        warnings.extend(status.rise.map(Warning::Rise));
+        let closes_at = status
+            .closes_at
+            .filter(|_| is_account && !has_notice(Cause::Closed));
+        warnings.extend(closes_at.map(Warning::Closing));
         warnings.extend(status.is_suspended.then_some(Warning::Suspended));
         warnings.extend(status.taken_down.iter().copied().map(Warning::TakenDown));
 
@@ -158,6 +168,24 @@ impl fmt::Display for HostNotice {
                 "The account is within the free quota again. If it exceeds the quota once more, its largest spaces can go offline from {}.",
                 format_date(notice.until)
             ),
+            Warning::Rise(rise) => {
+                write!(
+                    f,
+                    "The host's terms change on {}. Storage then costs ${} per GB for 30 days",
+                    format_date(rise.at),
+                    rise.per_gb
+                )?;
+                match rise.free_bytes {
+                    None => f.write_str(".")?,
+                    Some(0) => f.write_str(", and there is no free tier.")?,
+                    Some(bytes) => write!(f, ", and only {} are free.", describe_size(bytes))?,
+                }
+                match rise.ends_at {
+                    Some(at) => write!(f, " Without a payment, hosting ends on {}.", format_date(at)),
+                    None => Ok(()),
+                }
+            }
+            Warning::Closing(at) => f.write_str(&describe_closing(*at, format_date)),
             Warning::Limit(limit) => limit.fmt(f),
             Warning::AmountDue(amount) => write!(
                 f,

@@ -137,6 +137,9 @@ impl Handler {
             if is_unpaid {
                 sign_ups = Some(self.service.store.sign_ups().await?);
             }
+            if old_space.is_none() && is_unpaid {
+                self.cashier.ensure_not_closing().await?;
+            }
             if old_space.is_none() && sign_ups.is_some_and(|sign_ups| sign_ups.is_closed) {
                 return Err(self.cashier.closed(&id));
             }
@@ -241,6 +244,9 @@ impl Handler {
         attaching: Option<&ContentId>,
         now: u64,
     ) -> ApiError {
+        if let Err(error) = self.cashier.ensure_not_closing().await {
+            return error;
+        }
         if matches!(self.cashier.is_closed_to(subscription).await, Ok(true)) {
             return self.cashier.closed(&subscription.id);
         }

@@ -10,7 +10,7 @@ use limits::AddressKey;
 use minca_hosting::call::{Call, RouteError};
 use minca_hosting::description::{Description, FundOffer};
 use minca_hosting::payment::PayRequest;
-use minca_hosting::policy::Pricing;
+use minca_hosting::policy::{Policy, Pricing};
 use minca_hosting::request::{self, RequestAuthError};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::signing::SigningKey;
@@ -76,11 +76,12 @@ impl Handler {
         let offer = service.offer();
         let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let advertise = |pricing: Pricing| format!("${} per GB per month", pricing.per_gb);
+        let text = settings.price_text(&service.policy, &service.configured_policy);
         let description = Description {
             did: self.key.did(),
             name: settings.name.clone(),
             is_free: offer.is_free,
-            price: non_empty(&settings.price).or(offer.pricing.map(advertise)),
+            price: text.map(str::to_owned).or(offer.pricing.map(advertise)),
             terms: non_empty(&settings.terms),
             sends_reminders: service.mailer.is_some(),
             fund: offer.pricing.map(|pricing| FundOffer {
@@ -194,13 +195,18 @@ impl Handler {
         body: &[u8],
         client: AddressKey,
     ) -> Result<String, ApiError> {
+        self.cashier.ensure_not_closing().await?;
         // If Stripe was removed from the settings, go on: the failed checkout postpones deletions.
         if !self.service.takes_payments()
             && self.service.payments().payments_ended_at().await?.is_none()
         {
             return Err(self.cashier.not_offered(&id));
         }
-        let request = PayRequest::parse(body, &self.service.policy())?;
+        let mut policy = Policy::clone(&self.service.policy());
+        if let Some(payer) = self.service.store.subscription(&id).await? {
+            policy.pricing = payer.pricing(&policy, (self.service.clock)());
+        }
+        let request = PayRequest::parse(body, &policy)?;
         let step = self.cashier.start_payment(id, request, Source::App, client);
         Ok(match step.await? {
             NextStep::Checkout(url) => json!({ "checkout": url }).to_string(),

@@ -93,6 +93,9 @@ impl Handler {
                 return self.service.backups().back_up_for_request(&id).await;
             };
 
+            if subscription.unpaid_from() <= now {
+                self.cashier.ensure_not_closing().await?;
+            }
             if store.is_suspended(&SuspensionTarget::Space(space)).await? {
                 let message = "this host does not carry the space";
                 return Err(ApiError::new(StatusCode::FORBIDDEN, message));

@@ -55,6 +55,10 @@ impl Handler {
             // the account stops paying. The status shows that notice only while a quota applies to
             // the account.
             status.full = status.quota.and(usage).and_then(|usage| usage.notice);
+            status.full.take_if(|_| status.closes_at.is_some());
+            if let Some(notice) = &mut status.full {
+                notice.until = notice.until.max(policy.spares_until());
+            }
         } else if let Some(carry) = found.as_ref().and_then(|found| found.carry.as_ref()) {
             let is_full = report.is_some_and(|report| report.are_files_paused);
             let since = store

@@ -149,6 +149,7 @@ impl Cashier {
         source: Source<'_>,
         client: AddressKey,
     ) -> Result<NextStep, ApiError> {
+        self.ensure_not_closing().await?;
         let service = &self.service;
         if service.takes_payments() && !service.payment_methods().contains(&request.method) {
             return Err(PayError::Method.into());
@@ -273,6 +274,20 @@ impl Cashier {
             quote,
             now,
         })
+    }
+
+    /// Fails with 403 if the host is closing down. It asks the database, so that every process
+    /// refuses from the command on.
+    pub(crate) async fn ensure_not_closing(&self) -> Result<(), ApiError> {
+        let Some(date) = self.service.store.closing().await?.date() else {
+            return Ok(());
+        };
+        let message = format!(
+            "this host is closing down, so it takes neither payments nor new customers: its last \
+             day of service is {}",
+            units::format_long_date(date)
+        );
+        Err(ApiError::new(StatusCode::FORBIDDEN, message))
     }
 
     /// Whether sign-ups are closed, and `payer` has neither an earlier deposit nor stored data.

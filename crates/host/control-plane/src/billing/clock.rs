@@ -63,7 +63,8 @@ impl BillingClock<'_> {
         Ok(now.max(check_clock(self.store, now).await?.latest()))
     }
 
-    pub(crate) async fn read_clocks(&self) -> Result<Clocks, StoreError> {
+    /// Reads all three clocks.
+    pub async fn read_clocks(&self) -> Result<Clocks, StoreError> {
         let now = self.billing_time().await?;
         let clock = self.retention.read().await?;
         Ok(Clocks {

@@ -189,7 +189,17 @@ impl Ledgers<'_> {
         let siblings = self.siblings(subscription).await?;
         let terms = self.terms(subscription, measured, &siblings).await?;
         let poll_at = (!siblings.is_empty()).then_some(now + SIBLING_POLL_SECONDS);
-        let due = subscription.ledger.metering_due(terms, now);
+        let policy = self.policy.get();
+        let ledger = &subscription.ledger;
+        let mut due = ledger.metering_due(terms, now);
+        let mut postings = Vec::new();
+        // The projection needs the size even if only an announced rise makes it cost something.
+        if let Some(rise) = policy.price_changes.announced.filter(|_| due.is_none()) {
+            let rate = |terms: Terms| rise.price.monthly_rate(&id, terms.bytes);
+            let [old, new] = [ledger.terms(), terms].map(rate);
+            due = (old != new).then(|| ledger.change_due(old, new, now));
+            postings.push(ledger.usage_posting(terms, now));
+        }
         if due != Some(now) {
             return Ok(due.into_iter().chain(poll_at).min());
         }
@@ -198,7 +208,12 @@ impl Ledgers<'_> {
             return Ok(Some(now + RESTORE_RETRY_SECONDS));
         }
 
-        self.store.append_to_ledger(&id, terms, &[], now).await?;
+        // The charges end with the decision to close, however late this review is.
+        let closing_since = policy.closing.since().filter(|_| !ledger.terms().is_paused);
+        let at = closing_since.map_or(now, |since| since.min(now));
+        self.store
+            .append_to_ledger(&id, terms, &postings, at)
+            .await?;
         subscription.ledger = self.store.ledger_state(&id).await?;
         for sibling in siblings {
             self.store.request_review(&sibling.id).await?;
@@ -307,7 +322,9 @@ impl Ledgers<'_> {
         if !self.policy.is_price_known() {
             terms = subscription.ledger.terms();
         }
-        terms.is_paused = subscription.lifecycle.is_on_hold();
+        terms.is_paused = subscription.lifecycle.is_on_hold()
+            || self.policy.get().closing.date().is_some()
+            || (terms.is_paused && !self.policy.is_closing_known());
         if !subscription.is_served() {
             terms.bytes = 0;
             terms.monthly_rate = Money::ZERO;

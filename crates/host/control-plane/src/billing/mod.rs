@@ -99,7 +99,7 @@ pub struct SubscriptionService {
     pub(crate) secret: Arc<BucketSecret>,
     pub(crate) policy: SharedPolicy,
     /// This process's own settings, from which [`SubscriptionService::offer`] is derived.
-    configured_policy: Policy,
+    pub(crate) configured_policy: Policy,
     pub(crate) clock: fn() -> u64,
     pub(crate) review_interval: Duration,
     pub(crate) scrub_interval: Duration,

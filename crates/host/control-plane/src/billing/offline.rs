@@ -361,7 +361,7 @@ impl OfflineCharges<'_> {
             let limits = Limits::new(&attached, &policy, now);
             let tariff = OfflineTariff::new(&paid, &policy, &usage, &limits);
             let returning = tariff.select(offline.clone(), &entries);
-            let charges = tariff.postings(&returning);
+            let mut charges = tariff.postings(&returning);
             let is_covered = offline
                 .iter()
                 .all(|space| space.is_new || returning.contains(space));
@@ -376,11 +376,12 @@ impl OfflineCharges<'_> {
                 }
             }
             let terms = self.ledgers.terms_to_record(&paid, &measured).await?;
+            charges.push(paid.ledger.usage_posting(terms, now));
             paid.ledger.append(terms, charges, now);
             let is_active = paid.ledger.balance().state(now) == State::Active;
             forecasts.push((is_covered && is_active).then(|| Forecast {
                 terms,
-                paid_until: paid.effective_paid_until(now),
+                paid_until: paid.project(&policy, now).paid_until,
             }));
         }
         Ok(forecasts)

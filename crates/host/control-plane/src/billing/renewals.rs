@@ -9,6 +9,7 @@ use jobs::Error;
 
 use minca_hosting::actions::Action;
 use minca_hosting::lifecycle::{Lifecycle, Renewal};
+use minca_hosting::retention::Clocks;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use store::{AuditedCall, CallOutcome, Milestone, Purpose, RecordKey, StoreError};
@@ -185,25 +186,33 @@ impl Payments<'_> {
     }
 
     /// Cancels, pauses or resumes the subscription's monthly payments at the payment provider. A
-    /// monthly payment is cancelled if the subscriber has left, the data is deleted, or a newer
-    /// payment replaces it. One that buys no service for any other reason is only paused, because
-    /// that reason may be a mistake. The host resumes it once the reason is gone.
-    pub(crate) async fn adjust_renewals(&self, subscription: &Subscription) -> Result<(), Error> {
+    /// monthly payment is cancelled if the subscriber has left, the data is deleted, the host has
+    /// closed, or a newer payment replaces it. One that buys no service for any other reason is only
+    /// paused, because that reason may be a mistake. The host resumes it once the reason is gone.
+    pub(crate) async fn adjust_renewals(
+        &self,
+        subscription: &Subscription,
+        clocks: Clocks,
+    ) -> Result<(), Error> {
         let id = &subscription.id;
         let lifecycle = &subscription.lifecycle;
         let Some((provider, _)) = self.provider else {
             return Ok(());
         };
 
+        let policy = self.ledgers.policy;
+        let closing = policy.get().closing;
         let newest = lifecycle.renewals.iter().rposition(Renewal::is_confirmed);
         for (position, renewal) in lifecycle.renewals.iter().enumerate() {
             // For an account, a newer monthly payment replaces an older one. For a self-funded
             // space it does not, because several people may pay for one space.
             let is_replaced = matches!(id, SubscriptionId::Account(_)) && Some(position) < newest;
-            let is_paused = subscription.must_pause(renewal);
             let is_own_pause = lifecycle.paused_renewals.contains(&renewal.id);
+            let is_paused = subscription.must_pause(renewal)
+                || closing.date().is_some()
+                || (is_own_pause && !policy.is_closing_known());
 
-            if is_replaced || subscription.must_cancel(renewal) {
+            if is_replaced || subscription.must_cancel(renewal) || closing.has_passed(clocks) {
                 self.cancel_renewal(id, &renewal.id).await?;
             } else if (is_paused && !renewal.is_paused) || (!is_paused && is_own_pause) {
                 // Record that the host is pausing this monthly payment before asking the provider

@@ -5,8 +5,8 @@ use minca_hosting::billing::Money;
 use minca_hosting::lifecycle::idle_deadline;
 use minca_hosting::pass::pass_body;
 use minca_hosting::policy::SharedPolicy;
-use minca_hosting::retention::{Cause, Clocks};
-use minca_hosting::review::{Outlook, PassChange, QuotaReview};
+use minca_hosting::retention::{Cause, Clocks, Ending};
+use minca_hosting::review::{Outlook, PassChange, QuotaReview, poll};
 use minca_hosting::subscription::{JsonText, State, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
@@ -234,6 +234,11 @@ impl Reviewer<'_> {
         ends.retain(|at| (clocks.now + 1..u64::MAX).contains(at));
         deadlines.extend(ends);
 
+        // The monthly payments are cancelled on the closing date, whatever the service's state.
+        let closes_at = policy.closing.date();
+        let closes_at = closes_at.filter(|_| !policy.closing.has_passed(clocks));
+        deadlines.extend(closes_at.map(|date| poll(date.saturating_add(1), clocks)));
+
         let mut idle_at = None;
         if policy.free_tier_for(&id).is_some() {
             let stored = store.idle_deadline(&id).await?;
@@ -414,7 +419,18 @@ impl Reviewer<'_> {
         if !self.policy.is_price_known() {
             endings.retain(|ending| retention.notice_for(*ending).is_some());
         }
-        retention.update(endings, self.policy.get().retention_days, clocks.latest);
+        // No payment brings data back any more, so what has left or was denied is kept as long as
+        // the rest.
+        let policy = self.policy.get();
+        let is_whole = |ending: &Ending| ending.cause.affects_all_spaces();
+        if let Some(date) = policy
+            .closing
+            .date()
+            .filter(|_| endings.iter().any(is_whole))
+        {
+            retention.keep_until(policy.deletion_date(date));
+        }
+        retention.update(endings, policy.retention_days, clocks.latest);
         if retention.needs_final_warning(clocks.now) {
             let addresses = self.notices.progress_of_addresses(&subscription.id).await?;
             retention.wait_for_warnings(
@@ -463,6 +479,8 @@ impl Reviewer<'_> {
             policy.grace_seconds,
             policy.is_free,
             allowlist,
+            policy.price_changes.announced,
+            policy.closing,
         ]);
         ContentId::of(settings.to_string().as_bytes()).to_string()
     }

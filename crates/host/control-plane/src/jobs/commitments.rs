@@ -4,9 +4,23 @@
 use minca_hosting::commitments::Commitments;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
-use store::{DecisionContent, Purpose, RecordKind, StoreError, Topic};
+use store::{AuditedCall, CallOutcome, DecisionContent, Purpose, RecordKind, StoreError, Topic};
 
 use crate::billing::{PAGE_SIZE, SubscriptionService};
+use crate::wording::describe_commitments;
+
+/// The name in the audit log for a change of the price. No operator's name has a space.
+const SETTINGS_ACTOR: &str = "the settings";
+
+/// What approval would do to one page of subscriptions.
+pub struct Unadmitted {
+    /// The paying accounts that must be admitted first.
+    pub payers: Vec<Did>,
+    /// How many other subscriptions would lose their service.
+    pub others: usize,
+    /// Where the next page starts, unless this is the last.
+    pub next: Option<SubscriptionId>,
+}
 
 impl SubscriptionService {
     /// Announces or applies the changes of settings that are due. Does not wait for the backup,
@@ -18,25 +32,52 @@ impl SubscriptionService {
             return Ok(());
         }
 
+        // A host that is closing announces nothing, so no rise may use up its notice meanwhile.
+        if store.closing().await?.date().is_some() {
+            return Ok(());
+        }
+
         let settings = self.policy.settings();
         let stored = store.commitments().await?;
         let ids = store.record_ids(RecordKind::Subscription, None, 1).await?;
         let next = match stored.clone() {
             None if settings.is_free || ids.is_empty() => return Ok(()),
             Some(mut next) if !ids.is_empty() => {
-                next.follow(&settings, self.time().read_clocks().await?);
-                if next.delays_approval(&settings) {
-                    next.is_private = self.are_payers_admitted().await?;
+                let clocks = self.time().read_clocks().await?;
+                next.follow(&settings, clocks);
+                if next.delays_approval(&settings) && self.are_payers_admitted().await? {
+                    next.make_private(&settings, clocks);
                 }
                 next
             }
             _ => Commitments::new(&settings),
         };
 
-        if stored.as_ref() != Some(&next) {
-            let content = DecisionContent::Commitments(Box::new(next));
-            store.decide(&content, "", (self.clock)()).await?;
-            self.control.publish(Topic::Subscriptions).await;
+        if stored.as_ref() == Some(&next) {
+            return Ok(());
+        }
+
+        // The entry comes first, so that a crash repeats one instead of losing it.
+        let at = (self.clock)();
+        let detail = describe_commitments(&next);
+        let mut entry = None;
+        if stored.is_some_and(|stored| describe_commitments(&stored) != detail) {
+            let call = AuditedCall {
+                at,
+                actor: SETTINGS_ACTOR.to_owned(),
+                call: "price".to_owned(),
+                subject: None,
+                detail: Some(detail),
+            };
+            entry = Some(store.begin_audit_entry(&call).await?);
+        }
+
+        let content = DecisionContent::Commitments(Box::new(next));
+        store.decide(&content, "", at).await?;
+        self.control.publish(Topic::Subscriptions).await;
+        if let Some(entry) = entry {
+            let outcome = CallOutcome { at, error: None };
+            store.finish_audit_entry(entry, &outcome).await?;
         }
         Ok(())
     }
@@ -47,8 +88,8 @@ impl SubscriptionService {
         let mut after = self.admission_cursor.lock().await;
         let mut is_whole_pass = after.is_none();
         loop {
-            let (accounts, next) = self.unadmitted_payers(after.as_ref()).await?;
-            if !accounts.is_empty() {
+            let Unadmitted { payers, next, .. } = self.unadmitted(after.as_ref()).await?;
+            if !payers.is_empty() {
                 return Ok(false);
             }
 
@@ -59,24 +100,24 @@ impl SubscriptionService {
         }
     }
 
-    /// Returns the paying accounts that `hosting.approval` would exclude, among one page of the
-    /// subscriptions after `after`. Also returns where the next page starts, unless this is the
-    /// last.
+    /// Returns whom approval would exclude, among one page of the subscriptions that follow `after`.
     ///
     /// # Errors
     /// If the database fails.
-    pub async fn unadmitted_payers(
+    pub async fn unadmitted(
         &self,
         after: Option<&SubscriptionId>,
-    ) -> Result<(Vec<Did>, Option<SubscriptionId>), StoreError> {
+    ) -> Result<Unadmitted, StoreError> {
         let settings = self.policy.settings();
         let page = self.store.subscriptions(after, PAGE_SIZE).await?;
-        let accounts = page
+        let payers = page
             .iter()
             .filter_map(|each| each.unadmitted_payer(&settings));
-        Ok((
-            accounts.collect(),
-            page.get(PAGE_SIZE - 1).map(|last| last.id),
-        ))
+        let others = page.iter().filter(|each| each.is_excluded_by(&settings));
+        Ok(Unadmitted {
+            payers: payers.collect(),
+            others: others.count(),
+            next: page.get(PAGE_SIZE - 1).map(|last| last.id),
+        })
     }
 }

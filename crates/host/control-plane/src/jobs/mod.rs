@@ -28,6 +28,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::billing::{POLL_INTERVAL, Period, SubscriptionService};
 
+pub use commitments::Unadmitted;
 pub use reminders::Reminders;
 pub use sweep::{Sweep, SweepReport};
 

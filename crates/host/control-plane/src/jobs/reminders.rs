@@ -235,9 +235,9 @@ impl Reminders<'_> {
             .ok_or("a reminder address in the database is damaged or has a newer format")?;
 
         // Send nothing until the subscription's backup is merged, because its notices may be
-        // outdated.
+        // outdated. A closing that cannot be read would look withdrawn.
         let purpose = Purpose::UseSubscription(recipient.subscription);
-        if self.store.permit(purpose).await?.is_err() {
+        if !self.policy.is_closing_known() || self.store.permit(purpose).await?.is_err() {
             return Ok(false);
         }
 
@@ -378,7 +378,7 @@ impl Reminders<'_> {
                     amount = quote.await?;
                 }
                 space_amounts.extend(amount.map(|amount| (*space, amount)));
-                if self.takes_payments && own.is_allowed(&policy) {
+                if self.takes_payments && own.is_allowed(&policy) && standing.closes_at.is_none() {
                     space_queries.push((*space, shareable_query(&id, self.secret)?));
                 }
             }
@@ -398,6 +398,7 @@ impl Reminders<'_> {
 
         let limits = self.reached_limits(&reminder, subscription, now).await?;
         let wants_payment = reminder.balance.is_some()
+            || reminder.rise.is_some()
             || reminder.failed_payment.is_some()
             || !limits.is_empty()
             || reminder.is_renewal_failing
@@ -407,11 +408,13 @@ impl Reminders<'_> {
                 .any(|stated| stated.notice.cause.is_undone_by_payment());
 
         let needs_payment = wants_payment && standing.is_payable;
-        let has_limited_space =
-            reader.sees_balance() && with_cause(Cause::SharedSpaceLimit).next().is_some();
+        let has_limited_space = reader.sees_balance()
+            && with_cause(Cause::SharedSpaceLimit).next().is_some()
+            && standing.closes_at.is_none();
 
         let mut price_lists = Vec::new();
-        if needs_payment {
+        // The paragraph about a rise has the prices.
+        if needs_payment && reminder.rise.is_none() {
             price_lists.extend(PriceList::for_subscription(&policy, &subscription.id));
         }
         if has_limited_space {
@@ -423,13 +426,16 @@ impl Reminders<'_> {
         }
 
         let query = || mail_query(&subscription.id, (recipient, reader), now, self.secret);
-        let has_renewal = payments.is_some_and(|payments| !payments.renewals().is_empty());
+        let has_renewal = payments.is_some_and(|payments| !payments.renewals().is_empty())
+            && standing.closes_at.is_none();
 
         Ok(ReminderContent {
             actions: Vec::new(),
             rise: match reminder.rise {
                 Some(_) if !reader.sees_balance() => describe_announced_rise(&policy),
-                rise => rise.map(|rise| describe_own_rise(&rise, &policy, &subscription.id, bytes)),
+                rise => {
+                    rise.map(|rise| describe_own_rise(&rise, &policy, subscription, bytes, now))
+                }
             },
             reminder,
             limits,

@@ -143,7 +143,7 @@ impl SubscriptionService {
             Ok(None) => None,
             Ok(Some(reviewed)) => match self
                 .payments()
-                .adjust_renewals(&reviewed.subscription)
+                .adjust_renewals(&reviewed.subscription, clocks)
                 .await
             {
                 Ok(()) => reviewed.next_at,

@@ -8,8 +8,8 @@ use crate::billing::{PAGE_SIZE, SubscriptionService};
 
 impl SubscriptionService {
     /// Expires old counts of writers and readers, and evaluates the shared-space limit for every
-    /// space that is over the limit or has several writers. On a host without a free tier, deletes
-    /// all counts and limits.
+    /// space that is over the limit or has several writers. On a host without a free tier, or that is
+    /// closing, deletes all counts and limits.
     ///
     /// # Errors
     /// If a database operation fails. The next run repeats the unfinished work.
@@ -20,7 +20,7 @@ impl SubscriptionService {
 
         let store = &self.store;
         let policy = self.policy();
-        let tier = policy.free_tier;
+        let tier = policy.free_tier.filter(|_| policy.closing.date().is_none());
         let raised_at = policy.price_changes.limit_raised_at;
         let clock = self.retention.read().await?;
         let now = clock.latest();

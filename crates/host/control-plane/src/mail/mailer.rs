@@ -240,6 +240,11 @@ impl ReminderContent<'_> {
         (self.standing).describe_with_remedy(&stated.notice, &spaces, amounts.max(), u64::long_date)
     }
 
+    /// The paragraph about the host's closing, if that is news.
+    fn closing(&self) -> Option<String> {
+        Some(self.reminder.closing?.describe(u64::long_date))
+    }
+
     /// The paragraph about the balance, if that needs a payment.
     fn balance(&self) -> Option<String> {
         Some(self.reminder.balance?.describe(u64::long_date))
@@ -287,6 +292,7 @@ pub(crate) fn kind(reminder: &Reminder) -> &'static str {
     match reminder.notice {
         Some(_) => "notice",
         None if reminder.outcome.is_some() || reminder.is_payment_short => "notice",
+        None if reminder.closing.is_some() => "notice",
         None if reminder.has_new_address || reminder.has_cancellation => "notice",
         None if reminder.is_full || reminder.is_slowed => "limit",
         None => "balance",

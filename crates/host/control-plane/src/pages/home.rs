@@ -17,6 +17,7 @@ use axum::response::Response;
 use axum::routing::any;
 use instrumentation::RouteLabel;
 use minca_hosting::policy::{Policy, SharedPolicy};
+use minca_hosting::wording::describe_closing;
 
 use super::{assets, page};
 use crate::http::detect_remote_request;
@@ -56,6 +57,8 @@ struct Home<'a> {
     /// How long the smallest payment lasts.
     example: Option<String>,
     rise: Option<String>,
+    closing: Option<String>,
+    price_text: Option<&'a str>,
 }
 
 /// The route `/`, and the assets of all pages on the public port.
@@ -86,6 +89,8 @@ async fn home(State(site): State<Arc<Site>>, request: Request) -> Response {
             policy,
             example: example(policy),
             rise: describe_announced_rise(policy),
+            closing: (policy.closing.date()).map(|at| describe_closing(at, u64::long_date)),
+            price_text: site.settings.price_text(&site.in_force, &site.policy),
         };
         page(StatusCode::OK, &home)
     } else {

@@ -17,6 +17,7 @@ use minca_hosting::standing::Standing;
 use minca_hosting::status::StatedNotice;
 use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::WalletRequest;
+use minca_hosting::wording::describe_closing;
 use qrcode::QrCode;
 use qrcode::render::svg;
 use serde::Deserialize;
@@ -100,11 +101,18 @@ impl Pages {
         self.limits.charge_request(client)?;
 
         let service = &*self.service;
-        let pricing = service
-            .policy()
-            .pricing
-            .filter(|_| service.takes_payments());
-        let minimum = pricing.ok_or(PayError::NotOffered)?.min_payment;
+        let policy = service.policy();
+        if let Some(date) = policy.closing.date() {
+            let status = match *request.method() {
+                Method::POST => StatusCode::FORBIDDEN,
+                _ => StatusCode::OK,
+            };
+            let text = describe_closing(date, u64::long_date);
+            return Ok(self.notice(status, "This host takes no payments", &text));
+        }
+        if policy.pricing.is_none() || !service.takes_payments() {
+            return Err(PayError::NotOffered.into());
+        }
         let now = service.time().subscription_time().await?;
         let is_post = request.method() == Method::POST;
 
@@ -125,6 +133,8 @@ impl Pages {
             }
         };
         let id = payee.subscription.id;
+        let pricing = payee.subscription.pricing(&policy, now);
+        let minimum = pricing.ok_or(PayError::NotOffered)?.min_payment;
 
         let mut form = PaymentForm::default();
         let outcome = if is_post {

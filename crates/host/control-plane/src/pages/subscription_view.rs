@@ -8,6 +8,7 @@ use minca_hosting::reader::{Payments, Reader};
 use minca_hosting::retention::Cause;
 use minca_hosting::standing::Standing;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::wording::describe_closing;
 use minca_record::content_id::ContentId;
 
 use super::Pages;
@@ -84,7 +85,9 @@ impl Pages {
             .for_reader(reader, subscription, now)
             .await?;
 
+        let closes_at = standing.closes_at;
         let mut warnings = Vec::new();
+        warnings.extend(closes_at.map(|at| describe_closing(at, u64::long_date)));
         let mut outlook = None;
         let mut dates = Vec::new();
         if standing.notices.is_empty() {
@@ -155,7 +158,9 @@ impl Pages {
             dates,
             cancelled: None,
             balance: (policy.pricing).map(|_| subscription.ledger.balance().amount(now)),
-            price: PriceList::for_subscription(&policy, id).map(|prices| prices.summary()),
+            price: PriceList::for_subscription(&policy, id)
+                .filter(|_| closes_at.is_none())
+                .map(|prices| prices.summary()),
             includes_tax: service.includes_tax(),
             pay_url: pay_url(id, standing.is_payable)?,
             instructions: (self.cashier.manual_payment_instructions(id))

@@ -27,6 +27,8 @@ enum Payer {
 pub(crate) struct PriceList {
     payer: Payer,
     tariff: Tariff,
+    /// The tariff after any announced rise, so that no example promises too much.
+    coming: Tariff,
     /// The most bytes that a paying subscription may store by default. `None` means unlimited.
     quota: Option<u64>,
     /// The sentence about the announced rise.
@@ -39,6 +41,7 @@ impl PriceList {
         policy.pricing.map(|_| PriceList {
             payer: Payer::Account,
             tariff: policy.account_tariff(),
+            coming: coming(policy).account_tariff(),
             quota: policy.quota.filter(|_| policy.free_tier.is_none()),
             rise: describe_announced_rise(policy),
         })
@@ -49,6 +52,7 @@ impl PriceList {
         policy.pricing.map(|_| PriceList {
             payer: Payer::Space,
             tariff: policy.space_tariff(),
+            coming: coming(policy).space_tariff(),
             quota: policy.quota,
             rise: describe_announced_rise(policy),
         })
@@ -99,7 +103,7 @@ impl PriceList {
                     bytes.size(),
                     describe_paid_time(balance.paid_until(0)),
                     if self.rise.is_some() {
-                        " at today's price"
+                        " at the new price"
                     } else {
                         ""
                     }
@@ -118,9 +122,16 @@ impl PriceList {
 
     fn monthly_rate(&self, bytes: u64) -> Money {
         match self.payer {
-            Payer::Account => self.tariff.account_rate(bytes),
-            Payer::Space => self.tariff.space_rate(bytes),
+            Payer::Account => self.coming.account_rate(bytes),
+            Payer::Space => self.coming.space_rate(bytes),
         }
+    }
+}
+
+fn coming(policy: &Policy) -> Policy {
+    match policy.price_changes.announced {
+        Some(rise) => rise.price.set_in(policy.clone()),
+        None => policy.clone(),
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::net::IpAddr;
 
+use minca_hosting::closing::Closing;
 use minca_hosting::commitments::Commitments;
+use minca_hosting::policy::Policy;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -117,6 +119,8 @@ pub enum DecisionContent {
     SignUps(SignUps),
     /// The price in force and its coming changes. This decision is never withdrawn.
     Commitments(Box<Commitments>),
+    /// The closing date, or its withdrawal. This decision is never withdrawn itself.
+    Closing(Closing),
     /// A kind that only a later build knows, with its key and its content as that build wrote them.
     #[serde(skip)]
     Unknown(DecisionKey, Value),
@@ -129,6 +133,27 @@ pub struct SignUps {
     pub per_day: Option<u32>,
     /// Whether newcomers can neither sign up nor pay, whatever the cap.
     pub is_closed: bool,
+}
+
+/// What a host that closes down still owes its subscribers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Remains {
+    /// The subscriptions that have a carry space or a pass.
+    pub subscriptions: u64,
+    /// The subscriptions that have a monthly payment.
+    pub monthly_payments: u64,
+    /// The subscriptions that an operator has granted time beyond the closing date.
+    pub later_grants: u64,
+    /// When the latest stated deletion date has ended everywhere, in seconds since 1970, or 0.
+    pub kept_until: u64,
+}
+
+impl Remains {
+    /// When a host that closes at `date` can be deleted without breaking a stated date. Some
+    /// notices may have yet to open.
+    pub fn deletable_at(&self, date: u64, policy: &Policy) -> u64 {
+        self.kept_until.max(policy.closing_due_at(date))
+    }
 }
 
 /// The target of a suspension. Its data is kept, and is served again when the suspension ends.
@@ -246,7 +271,8 @@ impl DecisionKey {
     pub(crate) const ERASURE: i64 = 7;
     const SIGN_UPS: i64 = 8;
     const COMMITMENTS: i64 = 9;
-    pub(crate) const LAST_KIND: i64 = Self::COMMITMENTS;
+    const CLOSING: i64 = 10;
+    pub(crate) const LAST_KIND: i64 = Self::CLOSING;
 
     pub(crate) fn new(kind: i64, name: impl ToString) -> DecisionKey {
         let name = name.to_string();
@@ -288,6 +314,11 @@ impl DecisionKey {
         Self::new(Self::COMMITMENTS, "")
     }
 
+    /// The key of the decision on closing down.
+    pub fn closing() -> DecisionKey {
+        Self::new(Self::CLOSING, "")
+    }
+
     /// Returns the id of the decision's host record. The id appears in object names in the bucket,
     /// so it is a hash, which does not reveal the account, space or address that the decision
     /// concerns.
@@ -314,6 +345,7 @@ impl DecisionContent {
             }
             DecisionContent::SignUps(_) => DecisionKey::sign_ups(),
             DecisionContent::Commitments(_) => DecisionKey::commitments(),
+            DecisionContent::Closing(_) => DecisionKey::closing(),
             DecisionContent::Unknown(key, _) => key.clone(),
         }
     }

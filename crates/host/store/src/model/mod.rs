@@ -40,7 +40,8 @@ pub use cluster::{
 };
 pub use control::{ChangeKind, FlushStatus, PauseState, Scope, SpaceChange};
 pub use decision::{
-    Decision, DecisionContent, DecisionKey, Erasure, Operator, Role, SignUps, SuspensionTarget,
+    Decision, DecisionContent, DecisionKey, Erasure, Operator, Remains, Role, SignUps,
+    SuspensionTarget,
 };
 pub use deferral::{DeferredPart, DeferredSpace, FailedObject};
 pub use file::{DroppedFile, FetchingSpace, FileUpload, KeptFile, StoredFile};

@@ -21,7 +21,7 @@ use crate::sql::operations::hosting::{
     attachments, hosting_state, ledger, mailbox, offline, passes, payers, queued_mails, quota,
     recipients, references, reviews, shared_space_limit, subscription_row, subscriptions,
 };
-use crate::sql::operations::operators::{audit, decisions, erasure, search};
+use crate::sql::operations::operators::{audit, decisions, erasure, sales, search};
 use crate::sql::operations::spaces::{
     deletion, files, lifecycle, strip, summaries, tombstones, versions,
 };
@@ -188,6 +188,7 @@ fn statements() -> Vec<Sql> {
         reviews::POSTPONE_RANGE,
         reviews::RANGE_END,
         reviews::RESIZED_SPACES,
+        sales::REMAINS,
         scrub::COUNTERS,
         quarantine::DELETE_COPIES,
         scrub::KEPT_SPACE,

@@ -14,7 +14,7 @@ pub(crate) const DAY_SECONDS: u64 = 86_400;
 pub const MONTH_SECONDS: u64 = 30 * DAY_SECONDS;
 
 /// How far ahead `paidUntil` is at most, as when the rate is zero.
-const HORIZON_SECONDS: u64 = 3_650 * DAY_SECONDS;
+pub(crate) const HORIZON_SECONDS: u64 = 3_650 * DAY_SECONDS;
 
 /// Whether a balance pays for service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

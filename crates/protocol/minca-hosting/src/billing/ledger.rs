@@ -197,10 +197,7 @@ impl LedgerState {
     /// Returns the entries to store. They sort after all others, even if the clock stepped back.
     pub fn append(&mut self, terms: Terms, postings: Vec<Posting>, now: u64) -> Vec<Entry> {
         let at = now.max(self.last_at);
-        let usage = (!self.charges_the_same(terms)).then(|| Posting {
-            key: format!("usage:{at}:{}", self.last_sequence + 1),
-            event: Event::Usage(terms),
-        });
+        let usage = (!self.charges_the_same(terms)).then(|| self.usage_posting(terms, at));
         let append = |Posting { key, event }| {
             let entry = Entry {
                 at,
@@ -220,17 +217,31 @@ impl LedgerState {
         if self.charges_the_same(terms) || self.balance.state(now) == State::Lapsed {
             return None;
         }
-        let old = self.terms.monthly_rate;
-        let new = terms.monthly_rate;
+        let is_rate_only = terms.grace_seconds == self.terms.grace_seconds
+            && terms.is_paused == self.terms.is_paused;
+        Some(if is_rate_only {
+            self.change_due(self.terms.monthly_rate, terms.monthly_rate, now)
+        } else {
+            now
+        })
+    }
+
+    /// When a change from the monthly rate `old` to `new` should be appended: `now` or later.
+    pub fn change_due(&self, old: Money, new: Money, now: u64) -> u64 {
         let threshold = old.micros().unsigned_abs() / SIGNIFICANT_CHANGE_DIVISOR;
-        let is_significant = old.micros().abs_diff(new.micros()) >= threshold
-            || terms.grace_seconds != self.terms.grace_seconds
-            || terms.is_paused != self.terms.is_paused;
-        Some(if is_significant {
+        if old.micros().abs_diff(new.micros()) >= threshold {
             now
         } else {
             now.max(self.metered_at.saturating_add(DAY_SECONDS))
-        })
+        }
+    }
+
+    /// A posting that records `terms` even if they change only the size.
+    pub fn usage_posting(&self, terms: Terms, now: u64) -> Posting {
+        Posting {
+            key: format!("usage:{now}:{}", self.last_sequence + 1),
+            event: Event::Usage(terms),
+        }
     }
 
     fn charges_the_same(&self, terms: Terms) -> bool {

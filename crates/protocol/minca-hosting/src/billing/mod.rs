@@ -11,6 +11,7 @@ mod money;
 mod tariff;
 mod typed;
 
+pub(crate) use balance::HORIZON_SECONDS;
 pub use balance::{Balance, Change, MONTH_SECONDS, Opening, State};
 pub use books::{Movement, Turnover};
 pub use ledger::{Entry, Event, LedgerState, Posting, StatementLine, Terms, statement};

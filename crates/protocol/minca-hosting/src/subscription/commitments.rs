@@ -1,17 +1,17 @@
 //! What a host's subscribers can rely on, whatever its settings say.
 //!
-//! A setting that gives subscribers more applies at once. One that takes something from them is
-//! announced after a day, and applies 30 days later. Times are in Unix seconds.
+//! A raised limit applies at once, and a lower price after a day. A setting that takes something
+//! from subscribers is announced after a day, and applies 30 days later. Times are in Unix seconds.
 
 use serde::{Deserialize, Serialize};
 
 use super::policy::{FreeTier, Policy, Pricing};
 use super::retention::Clocks;
 use super::{Subscription, SubscriptionId};
-use crate::billing::Money;
+use crate::billing::{Money, Terms};
 use crate::constants::DAY;
 
-/// How long a rise stays unannounced, so that a typing error can be undone.
+/// How long a new price stays unpublished, so that a typing error can be undone.
 const QUIET_SECONDS: u64 = DAY;
 
 /// The time between the announcement of a rise and the rise.
@@ -47,6 +47,9 @@ pub struct PriceChanges {
     pub announced: Option<Rise>,
     /// The rise that only staff know of yet. Once it is announced, it replaces the other.
     pub proposed: Option<Rise>,
+    /// The lower prices that only staff know of yet, and when they apply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cut: Option<(Pricing, u64)>,
     /// When the shared-space limit was last raised, or 0.
     pub limit_raised_at: u64,
 }
@@ -58,6 +61,9 @@ pub struct Commitments {
     changes: PriceChanges,
     /// Whether an allowlist in the settings applies.
     pub is_private: bool,
+    /// See [`Policy::open_until`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    open_until: Option<u64>,
 }
 
 impl Price {
@@ -86,7 +92,11 @@ impl Price {
 
     /// The cost of `bytes` for 30 days, for the subscription `id`.
     pub fn monthly_rate(self, id: &SubscriptionId, bytes: u64) -> Money {
-        self.policy().terms(id, bytes).monthly_rate
+        self.terms(id, bytes).monthly_rate
+    }
+
+    pub(super) fn terms(self, id: &SubscriptionId, bytes: u64) -> Terms {
+        self.policy().terms(id, bytes)
     }
 
     fn policy(self) -> Policy {
@@ -118,9 +128,28 @@ impl Rise {
 }
 
 impl PriceChanges {
-    /// The coming rises, the earlier one first.
-    pub fn rises(&self) -> impl Iterator<Item = Rise> {
-        self.announced.into_iter().chain(self.proposed)
+    /// When the price last rose.
+    pub(crate) fn last_rise_at(&self) -> Option<u64> {
+        self.former.last().map(|(until, _)| *until)
+    }
+
+    pub(super) fn hide_coming(&mut self) {
+        (self.announced, self.proposed, self.cut) = (None, None, None);
+    }
+}
+
+impl Subscription {
+    /// The host's prices, with the smallest payment that it accepts for this subscription. No rise
+    /// applies to that while data is offline, so an amount that was quoted is still accepted.
+    pub fn pricing(&self, policy: &Policy, now: u64) -> Option<Pricing> {
+        let ends = self.lifecycle.retention.notices().map(|open| open.ends_at);
+        let Some(ended_at) = ends.filter(|at| *at <= now).min() else {
+            return policy.pricing;
+        };
+        Some(Pricing {
+            min_payment: policy.offline_price(ended_at).pricing?.min_payment,
+            ..policy.pricing?
+        })
     }
 }
 
@@ -144,6 +173,7 @@ impl Commitments {
             price: Price::of(settings),
             changes: PriceChanges::default(),
             is_private: settings.allowlist.is_some(),
+            open_until: None,
         }
     }
 
@@ -153,11 +183,16 @@ impl Commitments {
         if self.delays_approval(settings) {
             policy.allowlist = None;
         }
+        policy.open_until = self.open_until.unwrap_or(0);
         if self.is_dormant(settings) {
             return policy;
         }
 
-        policy = self.price.lowest(Price::of(settings)).set_in(policy);
+        let price = Price {
+            pricing: self.price.pricing.or(settings.pricing),
+            ..self.price.lowest(Price::of(settings))
+        };
+        policy = price.set_in(policy);
         policy.price_changes = self.changes.clone();
         // The free accounts' grace period starts when the free tier really ends.
         let mut former = self.changes.former.iter();
@@ -175,6 +210,18 @@ impl Commitments {
         !self.is_private && !settings.is_free && settings.allowlist.is_some()
     }
 
+    /// Lets the allowlist in `settings` apply. The accounts that it excludes get the grace period.
+    pub fn make_private(&mut self, settings: &Policy, clocks: Clocks) {
+        self.is_private = true;
+        let grace_seconds = self.price.grace_seconds.max(settings.grace_seconds);
+        self.open_until = Some(clocks.latest.saturating_add(grace_seconds));
+    }
+
+    /// The price in force, and its former and coming changes.
+    pub fn schedule(&self) -> (Price, &PriceChanges) {
+        (self.price, &self.changes)
+    }
+
     /// Takes the steps towards `settings` that are due. All processes must have those settings.
     pub fn follow(&mut self, settings: &Policy, clocks: Clocks) {
         match (settings.is_free, settings.allowlist.is_some()) {
@@ -186,31 +233,48 @@ impl Commitments {
             return;
         }
 
+        // A date that a wrong clock has set could not be taken back.
+        let is_time_known = clocks.latest.saturating_sub(clocks.passed()) < DAY;
+        let has_passed = |at| is_time_known && at <= clocks.passed();
+
+        // A lower price could be undone only by a rise, so it waits too. A return to the price in
+        // force does not.
         let wanted = Price::of(settings);
         let changes = &mut self.changes;
+        let coming = changes.announced.map_or(self.price, |rise| rise.price);
+        let is_lower = coming.pricing.is_some()
+            && coming.lowest(wanted).pricing != coming.pricing
+            && wanted.pricing != self.price.pricing;
+        let tomorrow = clocks.latest.saturating_add(QUIET_SECONDS);
+        let earlier = changes.cut.filter(|(cut, _)| Some(*cut) == wanted.pricing);
+        let cut_at = earlier.map_or(tomorrow, |(_, at)| at.min(tomorrow));
+        let is_waiting = is_lower && !has_passed(cut_at);
+        changes.cut = wanted.pricing.zip(is_waiting.then_some(cut_at));
+        let mut due = wanted;
+        if is_waiting {
+            due.pricing = coming.pricing;
+        }
+
         let space_limit =
             |price: Price| (price.free_tier).map(|tier| (tier.space_writers, tier.space_bytes));
-        let lowest = self.price.lowest(wanted);
+        let lowest = self.price.lowest(due);
         if space_limit(lowest) != space_limit(self.price) {
             changes.limit_raised_at = clocks.latest;
         }
         self.price = lowest;
         if let Some(rise) = &mut changes.announced {
-            rise.price = rise.price.lowest(wanted);
+            rise.price = rise.price.lowest(due);
         }
         changes.announced.take_if(|rise| rise.price == self.price);
 
-        // A date that a wrong clock has set could not be taken back.
-        let is_time_known = clocks.latest.saturating_sub(clocks.passed()) < DAY;
-        let has_passed = |at| is_time_known && at <= clocks.passed();
-        if let Some(rise) = changes.announced.take_if(|rise| has_passed(rise.at)) {
+        if let Some(rise) = (changes.announced).take_if(|rise| !is_waiting && has_passed(rise.at)) {
             changes.former.push((clocks.latest, self.price));
             self.price = rise.price;
         }
 
         let coming = changes.announced.map_or(self.price, |rise| rise.price);
         let earlier = changes.proposed.take().filter(|rise| rise.price == wanted);
-        if wanted == coming {
+        if coming.lowest(wanted) == wanted {
             return;
         }
         let soonest = clocks.latest.saturating_add(NOTICE_SECONDS);

@@ -27,9 +27,6 @@ pub const NEVER_PAID_RETENTION_SECONDS: u64 = 14 * DAY;
 /// The sweep runs only if the host and database clocks differ by at most this much.
 pub const MAX_CLOCK_SKEW_SECONDS: u64 = 60;
 
-/// A renewal that is this late no longer counts. Bank debits take several days to settle.
-const RENEWAL_OVERDUE_SECONDS: u64 = 7 * DAY;
-
 /// How long the paid plan outlasts its balance while a monthly payment is due.
 const RENEWAL_GRACE_SECONDS: u64 = 10 * DAY;
 
@@ -67,6 +64,10 @@ pub struct Lifecycle {
     /// Whether the operator has admitted the account, which then need not be on the allowlist.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_admitted: bool,
+    /// Whether the account was admitted or listed when the host became private, or since. If it is
+    /// not allowed now, it was denied, and gets no grace period.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_allowed: bool,
     /// The [`applicant_key`] of the account that a private host has last told to wait for approval.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applicant: Option<String>,
@@ -317,6 +318,23 @@ impl Subscription {
         }
     }
 
+    /// Until when an account keeps its service although the host has become private without it.
+    pub(crate) fn excluded_from(&self, policy: &Policy) -> Option<u64> {
+        let is_excluded =
+            self.carry.is_some() && !self.is_allowed(policy) && !self.lifecycle.was_allowed;
+        Some(policy.open_until).filter(|until| is_excluded && *until > 0)
+    }
+
+    /// Whether it is in service, and would lose that if `settings` made the host private, even if
+    /// all paying accounts were admitted.
+    pub fn is_excluded_by(&self, settings: &Policy) -> bool {
+        let is_listed = |account| (settings.allowlist.iter()).any(|list| list.contains(account));
+        (self.carry.as_ref()).is_some_and(|carry| !is_listed(&carry.account))
+            && self.is_served()
+            && !self.lifecycle.is_admitted
+            && self.unadmitted_payer(settings).is_none()
+    }
+
     /// Its account, if that has paid and has data here, and is neither admitted nor listed in
     /// `settings`. No clock decides this, so a wrong one excludes nobody.
     pub fn unadmitted_payer(&self, settings: &Policy) -> Option<Did> {
@@ -357,10 +375,12 @@ impl Subscription {
     pub fn can_resume(&self, policy: &Policy, now: u64) -> bool {
         let lifecycle = &self.lifecycle;
         let is_requested = lifecycle.left_at.is_some() && lifecycle.is_return_requested;
-        let is_granted = self.ledger.balance().depleted_at() <= now;
+        // The time that a closing gives to everyone undoes no departure.
+        let is_granted = self.ledger.balance().depleted_at() <= now
+            && (now > policy.spares_until() || self.paid_until >= now);
         self.state(policy, now) != State::Lapsed
             && lifecycle.stopped.map_or(is_requested, |stop| {
-                stop.cause == Cause::Lapsed
+                matches!(stop.cause, Cause::Lapsed | Cause::Closed)
                     && (lifecycle.left_at.is_none() || is_requested || is_granted)
             })
     }
@@ -374,17 +394,29 @@ impl Subscription {
         // end it. A balance skips such a jump as an outage.
         let is_lapsed = self.state(policy, clocks.now) == State::Lapsed
             && self.granted_grace_ends_at(policy) < clocks.passed();
-        let cause = if is_lapsed {
+        let is_tolerated = self.excluded_from(policy) >= Some(clocks.passed());
+        let cause = if policy.closing.has_passed(clocks) {
+            self.lifecycle.left_at.is_none().then_some(Cause::Closed)
+        } else if is_lapsed && policy.closing.date().is_none() {
             Some(Cause::Lapsed)
         } else {
-            (!is_allowed).then_some(Cause::NotAllowed)
+            (!is_allowed && !is_tolerated).then_some(Cause::NotAllowed)
         };
+        if policy.allowlist.is_none() {
+            self.lifecycle.was_allowed = self.lifecycle.is_admitted;
+        } else if clocks.passed() <= policy.open_until {
+            self.lifecycle.was_allowed |= is_allowed;
+        }
         let is_attached = self.referrer_id().is_some();
         let is_used_up = self.ledger.balance().depleted_at() <= clocks.now;
         let lifecycle = &mut self.lifecycle;
         if lifecycle.stopped.is_none() || (lifecycle.is_not_allowed() && is_allowed) {
             let cause = cause.filter(|_| is_attached);
-            lifecycle.stopped = cause.map(|cause| Ending { cause, at });
+            lifecycle.stopped = cause.map(|cause| match (cause, policy.closing.date()) {
+                // The review comes after midnight, which must not move the stated dates.
+                (Cause::Closed, Some(at)) => Ending { cause, at },
+                _ => Ending { cause, at },
+            });
         }
         if lifecycle.is_on_hold() || (is_attached && !is_allowed) {
             lifecycle.excused_until = u64::MAX;
@@ -427,7 +459,9 @@ impl Subscription {
             None => lifecycle.left_at.is_some(),
         };
 
-        self.is_served() || (can_resume && self.is_allowed(policy) && !lifecycle.is_on_hold())
+        policy.closing.date().is_none()
+            && self.is_allowed(policy)
+            && (self.is_served() || (can_resume && !lifecycle.is_on_hold()))
     }
 
     /// Whether the provider must not collect `renewal`: it would pay for nothing, or charge a card
@@ -458,10 +492,10 @@ impl Subscription {
             .filter(|_| notice.cause.is_undone_by_payment())
     }
 
-    /// The end of the time that the balance covers. A monthly payment that is due extends it by a
-    /// few days, because months differ in length and a payment takes time to settle.
-    pub(super) fn covered_until(&self) -> u64 {
-        let depleted_at = self.ledger.balance().depleted_at();
+    /// The end of the time that a balance covers which runs out at `depleted_at`. A monthly payment
+    /// that is due extends it by a few days, because months differ in length and a payment takes
+    /// time to settle.
+    pub(super) fn covered_until(&self, depleted_at: u64) -> u64 {
         let extended = depleted_at.saturating_add(RENEWAL_GRACE_SECONDS);
         // While the provider collects a payment, it already reports the date of the next one.
         let last_period_end = self.ledger.deposited_at() + RENEWAL_PERIOD_SECONDS + DAY;
@@ -473,17 +507,6 @@ impl Subscription {
         } else {
             depleted_at
         }
-    }
-
-    /// Until when monthly payments can be relied on to prevent an end of service at `end`. `None`
-    /// if they fail, are too small, or come too late.
-    pub(crate) fn renewed_until(&self, end: u64) -> Option<u64> {
-        let rate = self.ledger.terms().monthly_rate;
-        let next_at = match self.active_pool() {
-            Some(pool) => pool.renews_at,
-            None => next_renewal(self.lifecycle.renewals.iter(), rate),
-        }?;
-        (next_at < end).then(|| next_at.saturating_add(RENEWAL_OVERDUE_SECONDS))
     }
 
     /// When a free account with the idle deadline `idle_at` counts as idle. The idle period starts
@@ -514,17 +537,6 @@ impl Subscription {
         let at = end.max(first_payment_by).max(invoice_ends_at);
         Some(at.max(kept_until)).filter(|at| *at < u64::MAX)
     }
-}
-
-/// When all of the working `renewals` will have been paid again, if they total `monthly_rate`.
-pub(super) fn next_renewal<'a>(
-    renewals: impl Iterator<Item = &'a Renewal> + Clone,
-    monthly_rate: Money,
-) -> Option<u64> {
-    let working = renewals.filter(|renewal| renewal.is_working());
-    let total = (working.clone()).fold(Money::ZERO, |sum, renewal| sum + renewal.amount);
-    let next_at = working.map(|renewal| renewal.next_at).max();
-    next_at.filter(|_| total >= monthly_rate)
 }
 
 /// The idle deadline of an account that is active at `now`. It is rounded up to midnight, so that

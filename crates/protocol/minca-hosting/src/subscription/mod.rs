@@ -2,12 +2,14 @@
 //! status reports, backups, end of service and retention.
 
 pub mod actions;
+pub mod closing;
 pub mod commitments;
 pub mod debits;
 pub mod document;
 pub mod lifecycle;
 pub mod policy;
 pub mod pool;
+pub mod projection;
 pub mod reader;
 pub mod references;
 pub mod retention;
@@ -186,13 +188,17 @@ impl Subscription {
             Some(existing) => Some(existing.clone()),
             None => {
                 let is_free = policy.is_free || policy.free_tier_for(&id).is_some();
-                is_free.then(|| Subscription::new(id, now))
+                (is_free && policy.closing.date().is_none()).then(|| Subscription::new(id, now))
             }
         }
     }
 
     /// The state at `now`, in Unix seconds.
     pub fn state(&self, policy: &Policy, now: u64) -> State {
+        if policy.closing.date().is_some_and(|date| date < now) {
+            return State::Lapsed;
+        }
+
         let paid_until = self.granted_until(policy);
         let is_free = policy.is_free || policy.free_tier_for(&self.id).is_some();
         let balance = self.ledger.balance();
@@ -243,19 +249,6 @@ impl Subscription {
         }
     }
 
-    /// The later of the operator's date and the estimate for the balance.
-    pub fn effective_paid_until(&self, now: u64) -> u64 {
-        self.paid_until.max(self.estimate(now))
-    }
-
-    /// When the balance runs out, or those of its pool do. 0 before any payment.
-    fn estimate(&self, now: u64) -> u64 {
-        match self.active_pool() {
-            Some(pool) => pool.paid_until,
-            None => self.ledger.balance().paid_until(now),
-        }
-    }
-
     /// The plan at `now`, if the free tier applies. The operator's date counts as payment.
     pub fn plan(&self, policy: &Policy, now: u64) -> Option<Plan> {
         let is_paid = self.unpaid_from() > now;
@@ -272,7 +265,7 @@ impl Subscription {
 
     fn own_unpaid_from(&self) -> u64 {
         let granted = self.paid_until.saturating_add(1);
-        granted.max(self.covered_until())
+        granted.max(self.covered_until(self.ledger.balance().depleted_at()))
     }
 
     /// The effective quota in bytes at `now`. `None` means unlimited.

@@ -8,6 +8,7 @@ use minca_record::did::Did;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::closing::Closing;
 use super::commitments::{Commitments, Price, PriceChanges};
 use super::retention::deletion_date;
 use super::{Subscription, SubscriptionId};
@@ -50,6 +51,13 @@ pub struct Policy {
     /// The former and the coming prices, which [`Commitments::apply`] adds.
     #[serde(skip)]
     pub price_changes: PriceChanges,
+    /// Until when the accounts keep their service that were excluded when the host became private,
+    /// in Unix seconds, or 0. [`Commitments::apply`] adds it.
+    #[serde(skip)]
+    pub open_until: u64,
+    /// The decision on closing down, which [`Closing::apply`] adds.
+    #[serde(skip)]
+    pub closing: Closing,
 }
 
 /// The prices of a host with prepaid balances (08 §18).
@@ -100,6 +108,8 @@ impl Policy {
             pricing: None,
             free_tier: None,
             price_changes: PriceChanges::default(),
+            open_until: 0,
+            closing: Closing::default(),
         }
     }
 
@@ -157,6 +167,8 @@ impl Policy {
             pricing: pricing.filter(|_| !is_free),
             free_tier: free_tier.filter(|_| !is_free),
             price_changes: PriceChanges::default(),
+            open_until: 0,
+            closing: Closing::default(),
         }
     }
 
@@ -251,16 +263,27 @@ struct Shared {
     commitments: Option<Commitments>,
     /// Whether the latest read of the stored commitments found them damaged.
     is_damaged: bool,
+    /// `None` if the stored decision is damaged, and was never read.
+    closing: Option<Closing>,
+    has_read_closing: bool,
     in_force: Arc<Policy>,
     is_closed: bool,
 }
 
 impl Shared {
     fn update(&mut self) {
-        self.in_force = match &self.commitments {
-            Some(commitments) => Arc::new(commitments.apply(&self.settings)),
-            None => Arc::clone(&self.settings),
+        self.in_force = Arc::new(self.apply(&self.settings));
+    }
+
+    fn apply(&self, settings: &Policy) -> Policy {
+        let policy = match &self.commitments {
+            Some(commitments) => commitments.apply(settings),
+            None => settings.clone(),
         };
+        match self.closing {
+            Some(closing) if closing != Closing::default() => closing.apply(policy),
+            _ => policy,
+        }
     }
 }
 
@@ -297,24 +320,47 @@ impl SharedPolicy {
         self.write().is_damaged = true;
     }
 
+    /// Replaces the decision on closing down for all clones. `None` means that it is damaged, and
+    /// keeps any that was read earlier.
+    pub fn set_closing(&self, closing: Option<Closing>) {
+        let mut shared = self.write();
+        if shared.closing != closing && (closing.is_some() || !shared.has_read_closing) {
+            shared.closing = closing;
+            shared.update();
+        }
+        shared.has_read_closing |= closing.is_some();
+    }
+
+    /// False if a decision on closing down is stored, but this process has never been able to read
+    /// it. The process must then resume neither charges nor payments.
+    pub fn is_closing_known(&self) -> bool {
+        self.read().closing.is_some()
+    }
+
     /// False if a price is stored, but this process has never been able to read it. The policy then
     /// has the settings' price, which may be a rise that is not due. So the process must change no
-    /// rate, start no notice and stop no service.
+    /// rate, start no notice and stop no service. Also false unless [`Self::is_closing_known`].
     pub fn is_price_known(&self) -> bool {
         let shared = self.read();
-        !shared.is_damaged || shared.commitments.is_some() || shared.settings.is_free
+        shared.closing.is_some()
+            && (!shared.is_damaged || shared.commitments.is_some() || shared.settings.is_free)
     }
 
     /// What a process with the settings `own` offers newcomers: those settings, with the price in
     /// force, and without an approval that is delayed.
     pub fn offer(&self, own: &Policy) -> Policy {
         let shared = self.read();
-        let mut offer =
-            (shared.commitments.as_ref()).map_or_else(|| own.clone(), |all| all.apply(own));
+        let mut offer = shared.apply(own);
         if offer.pricing.is_some() && shared.in_force.pricing.is_some() {
             offer = Price::of(&shared.in_force).set_in(offer);
         }
         offer
+    }
+
+    /// Whether the price in the settings `own` is the one on offer, so that a text in those settings
+    /// can be trusted to describe it.
+    pub fn is_offered(&self, own: &Policy) -> bool {
+        Price::of(&self.offer(own)) == Price::of(own)
     }
 
     /// Whether sign-ups were closed when this process last looked. Only pages may rely on it.
@@ -344,6 +390,8 @@ impl From<Policy> for SharedPolicy {
             settings,
             commitments: None,
             is_damaged: false,
+            closing: Some(Closing::default()),
+            has_read_closing: false,
             is_closed: false,
         })))
     }

@@ -9,10 +9,10 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
-use super::lifecycle::next_renewal;
 use super::policy::Policy;
+use super::projection::{LastBalance, Projection};
 use super::{Subscription, SubscriptionId};
-use crate::billing::{Balance, Change, Money, State};
+use crate::billing::State;
 
 /// A key joins a pool that has fewer members than this without paying or signing up. Each member
 /// costs rows and reviews, so further ones count as new subscribers.
@@ -30,8 +30,8 @@ pub struct Pool {
     pub unpaid_from: u64,
     /// See [`Subscription::lapses_at`].
     pub lapses_at: u64,
-    /// When the next monthly payment is due, if the members' monthly payments cover the rate.
-    pub renews_at: Option<u64>,
+    /// The dates that the members are told. The others follow the ledgers alone.
+    pub projection: Projection,
 }
 
 impl Pool {
@@ -43,7 +43,7 @@ impl Pool {
         let payer = members.first()?.id;
         members.retain(|member| member.is_served());
 
-        let (rate, last) = last_balance(&members, now);
+        let last = LastBalance::of(&members, &[], now).map(|last| last.balance);
         let latest = |pooled: Option<u64>, own: &dyn Fn(&Subscription) -> u64| {
             // A balance that waits for its turn has no end of its own.
             let dates = members.iter().map(|member| own(member));
@@ -57,39 +57,15 @@ impl Pool {
         let paid_until = latest(last.map(|last| last.paid_until(now)), &paid_until);
         let depleted_at = last.map(|last| last.depleted_at());
         let lapses_at = last.map(|last| last.lapses_at());
-        let renewals = members.iter().flat_map(|member| &member.lifecycle.renewals);
 
         Some(Pool {
             payer,
             paid_until,
             unpaid_from: latest(depleted_at, &Subscription::own_unpaid_from).max(paid_until),
             lapses_at: latest(lapses_at, &|member| member.own_lapses_at(policy)).max(paid_until),
-            renews_at: next_renewal(renewals, rate),
+            projection: Projection::of(&members, policy, now),
         })
     }
-}
-
-/// The monthly rate of `members`, and the balance that runs out last as it will be once its turn
-/// has come. `members` are in their order of payment.
-fn last_balance(members: &[&Subscription], now: u64) -> (Money, Option<Balance>) {
-    let mut ledgers: Vec<_> = members.iter().map(|member| member.ledger).collect();
-    ledgers.retain(|ledger| ledger.balance().state(now) != State::Lapsed);
-    // The rate may not have passed to the payer yet.
-    ledgers.sort_by_key(|ledger| Reverse(ledger.terms().monthly_rate));
-    let Some((charged, waiting)) = ledgers.split_first() else {
-        return (Money::ZERO, None);
-    };
-
-    let rate = charged.terms().monthly_rate;
-    let mut last = *charged.balance();
-    for ledger in waiting {
-        let turn_at = last.depleted_at();
-        if ledger.balance().state(now) == State::Active && turn_at < u64::MAX / 2 {
-            last = *ledger.balance();
-            last.apply(Change::Rate(rate), turn_at);
-        }
-    }
-    (rate, Some(last))
 }
 
 impl Subscription {

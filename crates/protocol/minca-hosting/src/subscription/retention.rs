@@ -27,7 +27,7 @@ const PAYMENT_WAIT_DAYS: u64 = 14;
 /// payment and a bank debit.
 pub const MAX_PAYMENT_WAIT_DAYS: u64 = 42;
 
-/// Why a service ends. The first four causes concern all of a subscription's spaces.
+/// Why a service ends. The first five causes concern all of a subscription's spaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Cause {
@@ -37,6 +37,8 @@ pub enum Cause {
     Left,
     /// The operator's allowlist excludes the subscriber.
     NotAllowed,
+    /// The host closes down.
+    Closed,
     /// A free account is not in use. Its spaces are served until they are deleted.
     Idle,
     /// The account's spaces exceed the free quota.
@@ -148,10 +150,11 @@ pub fn deletion_date(end: u64, retention_days: u64) -> u64 {
 }
 
 impl Cause {
-    const NAMES: [(Cause, &'static str); 8] = [
+    const NAMES: [(Cause, &'static str); 9] = [
         (Cause::Lapsed, "lapsed"),
         (Cause::Left, "left"),
         (Cause::NotAllowed, "notAllowed"),
+        (Cause::Closed, "closed"),
         (Cause::Idle, "idle"),
         (Cause::Quota, "quota"),
         (Cause::SharedSpaceLimit, "sharedSpaceLimit"),
@@ -301,6 +304,12 @@ impl Retention {
                 notice.delete_at = self.kept_until;
             }
         }
+    }
+
+    /// Makes `day` the earliest date of the notices that [`Retention::update`] opens from now on,
+    /// and of those about all spaces.
+    pub fn keep_until(&mut self, day: u64) {
+        self.kept_until = self.kept_until.max(day);
     }
 
     /// Records that the carry space was replaced at `now`. The passes of the new one reopen the

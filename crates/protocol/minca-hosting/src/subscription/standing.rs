@@ -60,6 +60,10 @@ pub struct Standing {
     pub is_payable: bool,
     /// Whether a dispute has withdrawn money since the last payment.
     pub is_disputed: bool,
+    /// The last second of service, if the host is closing or has closed.
+    pub closes_at: Option<u64>,
+    /// When the service is expected to end for lack of money, if a rise is announced.
+    pub(super) expected_end: Option<u64>,
     /// For whom the sentences are worded.
     pub(super) reader: Reader,
     /// Whether a reader who may not learn `pending` is told that a payment is under way.
@@ -171,26 +175,36 @@ impl Standing {
 
         let state = ServiceState::of(subscription, &kept_by_others, policy, now);
         // After a refund, the balance's date can precede the subscription.
-        let estimate = Some(subscription.estimate(now));
-        let estimate = estimate
-            .filter(|at| *at >= subscription.created_at)
-            .unwrap_or(0);
+        let projection = subscription.project(policy, now);
+        let estimate = Some(projection.paid_until).filter(|at| *at >= subscription.created_at);
+        let closes_at = policy.closing.date();
         let paid_until = match state {
             ServiceState::Deleted => 0,
             ServiceState::Left | ServiceState::Stopped | ServiceState::Suspended => {
                 subscription.paid_until
             }
-            _ => subscription.paid_until.max(estimate),
+            ServiceState::Unused if closes_at.is_some() => 0,
+            _ => estimate.unwrap_or(subscription.paid_until),
         };
         let daily_rate = match ledger.balance().state(now) {
+            _ if closes_at.is_some() => Money::ZERO,
             billing::State::Lapsed => Money::ZERO,
             _ => ledger.balance().daily_rate(),
         };
+
+        let expected_end = projection.lapses_at.filter(|at| {
+            policy.price_changes.announced.is_some()
+                && subscription.is_served()
+                && (now..now.saturating_add(billing::HORIZON_SECONDS)).contains(at)
+                && projection.renewed_until(*at).is_none()
+        });
 
         Standing {
             state,
             paid_until,
             daily_rate,
+            closes_at,
+            expected_end,
             notices: Vec::new(),
             kept_by_others,
             deleted_spaces: Vec::new(),
@@ -237,6 +251,7 @@ impl Standing {
     /// no payment would restore anything, or if the account has left with paid time.
     pub fn owed(&self) -> Money {
         match (self.amount_due, self.state) {
+            _ if self.closes_at.is_some() => Money::ZERO,
             (_, ServiceState::Left) if self.payment_state == State::Active => Money::ZERO,
             (Some(amount), _) => amount,
             (

@@ -86,6 +86,47 @@ pub struct Status {
     pub has_reminders: Option<bool>,
     /// How a restore affects the space, in a space's status.
     pub restore: RestoreState,
+    /// The announced rise, if it affects the subscription.
+    pub rise: Option<StatedRise>,
+    /// The last second of service, if the host is closing or has closed.
+    pub closes_at: Option<u64>,
+}
+
+/// The `rise` member of a status. Times are in Unix seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StatedRise {
+    /// When the new terms apply.
+    pub at: u64,
+    /// The price of 10⁹ bytes for 30 days from then on.
+    pub per_gb: Money,
+    /// The bytes that an account stores for free from then on, if the free tier shrinks or ends.
+    pub free_bytes: Option<u64>,
+    /// When the service of an account on the free plan ends without a payment.
+    pub ends_at: Option<u64>,
+}
+
+impl StatedRise {
+    /// The member as `{at, perGb, freeBytes?, endsAt?}`.
+    pub fn to_json(self) -> Object {
+        let per_gb = self.per_gb.micros().unsigned_abs();
+        let mut json = Object::from([("at", self.at), ("perGb", per_gb)]);
+        for (name, value) in [("freeBytes", self.free_bytes), ("endsAt", self.ends_at)] {
+            if let Some(value) = value {
+                json.insert(name, value);
+            }
+        }
+        json
+    }
+
+    fn parse(rise: &Value) -> Option<StatedRise> {
+        let number = |name| rise.as_object()?.get(name)?.as_u64();
+        Some(StatedRise {
+            at: number("at")?,
+            per_gb: Money::from_micros(number("perGb")?.try_into().ok()?),
+            free_bytes: number("freeBytes"),
+            ends_at: number("endsAt"),
+        })
+    }
 }
 
 /// How the restore of a host's backup affects a space.
@@ -312,22 +353,42 @@ impl Status {
             deleted_at: None,
             has_reminders: None,
             restore: RestoreState::default(),
+            rise: None,
+            closes_at: policy.closing.date(),
         };
 
         let Some(subscription) = subscription else {
             return status;
         };
         status.state = subscription.state(policy, now);
-        status.paid_until = subscription.effective_paid_until(now);
+        let projection = subscription.project(policy, now);
+        status.paid_until = projection.paid_until;
         status.plan = subscription.plan(policy, now);
         let lifecycle = &subscription.lifecycle;
-        status.renews = lifecycle.renews() && lifecycle.left_at.is_none();
+        status.renews =
+            lifecycle.renews() && lifecycle.left_at.is_none() && status.closes_at.is_none();
+
+        let bytes = usage.map_or(0, |usage| usage.bytes);
+        let rise = policy.price_changes.announced;
+        let rise = rise.filter(|rise| rise.affects(subscription, bytes, policy));
+        status.rise = rise.and_then(|rise| {
+            let free_bytes = rise.price.free_tier.map_or(0, |tier| tier.account_bytes);
+            let tier = policy.free_tier_for(&id);
+            Some(StatedRise {
+                at: rise.at,
+                per_gb: rise.price.pricing?.per_gb,
+                free_bytes: tier
+                    .and_then(|tier| (tier.account_bytes != free_bytes).then_some(free_bytes)),
+                ends_at: (projection.lapses_at).filter(|_| status.plan == Some(Plan::Free)),
+            })
+        });
 
         let balance = subscription.ledger.balance();
         // A lapsed balance is not metered, so its own rate is stale.
         let daily = match balance.state(now) {
+            _ if status.closes_at.is_some() => 0,
             crate::billing::State::Lapsed => {
-                let terms = policy.terms(&id, usage.map_or(0, |usage| usage.bytes));
+                let terms = policy.terms(&id, bytes);
                 terms.monthly_rate.micros() / 30
             }
             _ => balance.daily_rate().micros(),
@@ -341,7 +402,7 @@ impl Status {
             SubscriptionId::Account(_) => {
                 let horizon =
                     (now - now % SHOWN_STEP_SECONDS).saturating_add(SHOWN_HORIZON_SECONDS);
-                let shown_until = horizon.max(subscription.paid_until);
+                let shown_until = horizon.max(status.closes_at.unwrap_or(subscription.paid_until));
                 status.shown_until = (shown_until < status.paid_until).then_some(shown_until);
 
                 // True during the retention after a lapse too, so that apps keep the subscription.
@@ -367,7 +428,8 @@ impl Status {
         status.is_suspended = lifecycle.is_on_hold();
         // Apps show only `lapsed` as a service that is off. They keep the subscription for as long
         // as it is carrying.
-        let is_short = (lifecycle.stopped).is_some_and(|stop| stop.cause == Cause::Lapsed);
+        let is_short = (lifecycle.stopped)
+            .is_some_and(|stop| matches!(stop.cause, Cause::Lapsed | Cause::Closed));
         if is_short || (status.is_carrying && (status.is_suspended || lifecycle.is_not_allowed())) {
             status.state = State::Lapsed;
         }
@@ -441,6 +503,8 @@ impl Status {
         out.add_optional("offer", offer);
         out.add_optional("deletedAt", self.deleted_at);
         out.add_optional("reminders", self.has_reminders);
+        out.add_optional("rise", self.rise.map(StatedRise::to_json));
+        out.add_optional("closesAt", self.closes_at);
         for (name, is_set) in [
             ("restoring", self.restore.is_space_restoring),
             ("hostRestoring", self.restore.is_host_restoring),
@@ -497,6 +561,8 @@ impl Status {
             },
             deleted_at: number("deletedAt"),
             has_reminders: boolean("reminders"),
+            rise: payload.get("rise").and_then(StatedRise::parse),
+            closes_at: number("closesAt"),
             restore: RestoreState {
                 is_space_restoring: boolean("restoring") == Some(true),
                 is_host_restoring: boolean("hostRestoring") == Some(true),

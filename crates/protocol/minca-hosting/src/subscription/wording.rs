@@ -6,7 +6,7 @@ use super::retention::{Cause, Ending, Notice};
 use super::standing::{Cancellation, ServiceState, Standing};
 use super::{State, SubscriptionId};
 use crate::billing::Money;
-use crate::reminder::{LowBalance, Outcome, Reminder, Urgency};
+use crate::reminder::{ClosingNews, LowBalance, Outcome, Reminder, Urgency};
 
 /// What a suspension means for a subscription.
 pub const SUSPENSION: &str = "The subscription or its account is suspended, and a payment would \
@@ -34,6 +34,9 @@ const PENDING: &str = "It counts once it has settled, which can take several day
 const GRACE: &str = "The paid time has run out. Hosting continues for a while, on credit that the \
     next payment settles.";
 
+const MOVE: &str = "To keep the data online, add another host in your app, and let a device that \
+    has all of it sync.";
+
 const UPLOAD_AGAIN: &str =
     "A device that still has the data can upload it again once a subscription hosts it.";
 
@@ -55,6 +58,15 @@ pub fn describe_closure(id: &SubscriptionId, contact: &str) -> String {
     format!(
         "this host takes no new customers, but its staff can still credit a subscription: {action} \
          and give {id} as yours"
+    )
+}
+
+/// Says that the host closes down, or has closed, on the last day of service `at`.
+pub fn describe_closing(at: u64, date: impl Fn(u64) -> String) -> String {
+    format!(
+        "This host is closing down, and its last day of service is {}. It charges nothing any more, \
+         and takes no payments.",
+        date(at)
     )
 }
 
@@ -82,7 +94,31 @@ impl ServiceState {
     }
 }
 
+impl ClosingNews {
+    /// Says what the change means for a subscriber.
+    pub fn describe(self, date: impl Fn(u64) -> String) -> String {
+        match self {
+            ClosingNews::Closes(at) => format!(
+                "{} Any monthly payment is paused, and is cancelled on that day. Ask the host's \
+                 operator about any money that is left in the balance.",
+                describe_closing(at, date)
+            ),
+            ClosingNews::Withdrawn => "This host stays open after all. Its usual prices apply \
+                again, and a monthly payment resumes unless it was cancelled."
+                .to_owned(),
+        }
+    }
+}
+
 impl Standing {
+    /// Names the state for the subscriber.
+    pub fn describe_state(&self) -> &'static str {
+        match self.state {
+            ServiceState::Lapsed if self.closes_at.is_some() => "The host has closed",
+            state => state.describe(),
+        }
+    }
+
     /// Says that a payment is under way, if one is.
     pub fn describe_pending(&self) -> Option<String> {
         if self.is_payment_awaited {
@@ -109,6 +145,7 @@ impl Standing {
                     " Its service has also ended, so lifting the suspension is not enough."
                 }
                 Some(Cause::Left) => " The user can add the host in the app again.",
+                Some(Cause::Closed) => " Hosting resumes only if the host postpones its closing.",
                 Some(_) if self.is_payable => " Hosting resumes when the user pays.",
                 Some(_) => " Hosting resumes only once the host admits the subscriber.",
             };
@@ -136,16 +173,27 @@ impl Standing {
 
     /// Tells a subscriber without a notice what becomes of the data.
     pub fn describe_outlook(&self, date: impl Fn(u64) -> String) -> String {
-        match self.deleted_at {
+        let days = self.retention_days;
+        let kept = format!(
+            "kept for at least {days} day{}",
+            if days == 1 { "" } else { "s" }
+        );
+        match (self.deleted_at, self.expected_end) {
             _ if self.state == ServiceState::Suspended && self.reader == Reader::Subscriber => {
                 SUSPENSION.to_owned()
             }
-            Some(at) => describe_deletion(at, date),
-            None => format!(
-                "No deletion date is set. If hosting ends, the data is kept for at least {} day{}, \
-                 and we will send you both dates.",
-                self.retention_days,
-                if self.retention_days == 1 { "" } else { "s" }
+            (Some(at), _) => describe_deletion(at, date),
+            _ if self.closes_at.is_some() && !self.is_attached => {
+                "The host has no data of this subscription.".to_owned()
+            }
+            (None, Some(at)) => format!(
+                "Without a further payment, hosting is expected to end on {}. The data is then \
+                 {kept}, and we will send you the deletion date.",
+                date(at)
+            ),
+            (None, None) => format!(
+                "No deletion date is set. If hosting ends, the data is {kept}, and we will send you \
+                 both dates."
             ),
         }
     }
@@ -293,7 +341,17 @@ impl Standing {
             }
         };
 
+        let charge = if self.closes_at.is_some() { "" } else { charge };
+
         match notice.cause {
+            Cause::Closed if has_ended => {
+                "To get a copy before that, contact the host's operator.".to_owned()
+            }
+            Cause::Closed => MOVE.to_owned(),
+            Cause::Left if self.closes_at > Some(self.now) => format!(
+                "{cancellation} To get the data back before the host closes, add this host in your \
+                 app again, or contact its operator."
+            ),
             cause if cause.is_undone_by_payment() && !self.is_payable => {
                 "A payment would not change that. Please contact the host's operator.".to_owned()
             }
@@ -368,8 +426,9 @@ impl Ending {
             Cause::Lapsed => format!("Hosting {ends} on {end}, because it is not paid for"),
             Cause::Left => format!("Hosting ended on {end}, because the account left this host"),
             Cause::NotAllowed => {
-                format!("Hosting ended on {end}, because the host no longer admits the subscriber")
+                format!("Hosting {ends} on {end}, because the host no longer admits the subscriber")
             }
+            Cause::Closed => format!("Hosting {ends} on {end}, because the host closes down"),
             Cause::Idle => "No device has used this free account for a long time".to_owned(),
             Cause::Quota => format!(
                 "Hosting of the account's largest spaces {ends} on {end}, because they exceed the \
@@ -434,6 +493,10 @@ impl Reminder {
         let outcome = self.outcome.filter(|_| !is_urgent);
 
         match (self.notice, self.balance) {
+            _ if let Some(ClosingNews::Closes(at)) = self.closing => {
+                format!("{host} closes down on {}", date(at))
+            }
+            _ if self.closing.is_some() && !is_urgent => format!("{host} stays open"),
             _ if outcome == Some(Outcome::Resumed) => format!("Your hosting at {host} has resumed"),
             _ if outcome == Some(Outcome::Deleted) => {
                 format!("{host} has deleted data that it kept for you")

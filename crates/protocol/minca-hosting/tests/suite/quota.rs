@@ -39,6 +39,7 @@ fn limits(quota: Option<u64>) -> Limits {
         is_free_tier: false,
         has_notice_ended: false,
         charges_offline_time: false,
+        spared_until: 0,
         now: 10,
     }
 }

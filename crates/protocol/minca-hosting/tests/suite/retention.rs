@@ -8,10 +8,11 @@ use minca_hosting::subscription::{Subscription, SubscriptionId};
 use proptest::prelude::*;
 use testkit::accounts::{DAY, did};
 
-const CAUSES: [Cause; 8] = [
+const CAUSES: [Cause; 9] = [
     Cause::Lapsed,
     Cause::Left,
     Cause::NotAllowed,
+    Cause::Closed,
     Cause::Idle,
     Cause::Quota,
     Cause::SharedSpaceLimit,

@@ -145,6 +145,7 @@ pub(super) fn format_status(status: &Status, shown: ShownLimits, now: u64) -> Ve
         State::Active => "active",
         State::Grace => "grace period: unpaid and ending soon",
         State::Lapsed if status.is_suspended => "suspended",
+        State::Lapsed if has_notice(Cause::Closed) => "off: the host has closed down",
         State::Lapsed if has_notice(Cause::NotAllowed) => {
             "off: the host no longer admits the account"
         }
@@ -159,11 +160,12 @@ pub(super) fn format_status(status: &Status, shown: ShownLimits, now: u64) -> Ve
 
     if let Some(fund) = status.fund {
         let balance = Money::from_cents(Money::from_micros(fund.balance).cents());
-        let is_in_debt = balance < Money::ZERO;
+        let is_in_debt = balance < Money::ZERO && status.closes_at.is_none();
         let daily = Money::from_micros(fund.daily.cast_signed());
         let balance = format!("${balance}").replace("$-", "-$");
-        let is_charged =
-            matches!(status.state, State::Active | State::Grace) && status.plan != Some(Plan::Free);
+        let is_charged = matches!(status.state, State::Active | State::Grace)
+            && status.plan != Some(Plan::Free)
+            && status.closes_at.is_none();
         lines.push(match (is_charged, fund.daily) {
             (true, _) => format!("balance  {balance}, spending ${daily} a day"),
             (false, 0) => format!("balance  {balance}, nothing is charged"),
@@ -338,6 +340,9 @@ pub(super) fn to_json(
         ("amountDue", status.quote.amount_due.map(dollars)),
         ("offer", offer.map(dollars)),
         ("reminders", status.has_reminders.map(Value::from)),
+        ("riseAt", status.rise.map(|rise| rise.at.into())),
+        ("risePerGb", status.rise.map(|rise| dollars(rise.per_gb))),
+        ("closesAt", status.closes_at.map(Value::from)),
         ("ceiling", status.ceiling.map(Value::from)),
         ("allowances", allowances),
     ];
@@ -418,6 +423,8 @@ mod tests {
             deleted_at: None,
             restore: Default::default(),
             has_reminders: None,
+            rise: None,
+            closes_at: None,
         }
     }
 

@@ -139,7 +139,10 @@ impl HostWarnings {
         let now = UnixTime::now().seconds();
         let is_end = |warning: &Warning| match warning {
             Warning::Ending(StatedNotice { notice, .. }) => {
-                matches!(notice.cause, Cause::Lapsed | Cause::NotAllowed) && notice.ends_at <= now
+                matches!(
+                    notice.cause,
+                    Cause::Lapsed | Cause::NotAllowed | Cause::Closed
+                ) && notice.ends_at <= now
             }
             warning => matches!(warning, Warning::Suspended | Warning::Deleted(_)),
         };

@@ -7,7 +7,7 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::json;
 use serde_json::{Value, json};
 
-use super::prices::overview;
+use super::prices::{overview, skip_to};
 use super::user::{User, own_space};
 use super::world::{MB, World, free_tier};
 
@@ -46,6 +46,8 @@ async fn approval_waits_for_every_paying_account_and_excludes_only_the_others() 
         assert_eq!(user.attach(&world).await, 200);
     }
 
+    let preview = world.admin("GET", "paying-accounts", Value::Null).await;
+    assert_eq!(preview["excluded"], 1);
     assert_eq!(allow_paying(&world).await, 1);
     world.run_until(4).await;
     assert!(!overview(&world).await.contains("admin allow --paying"));
@@ -58,9 +60,15 @@ async fn approval_waits_for_every_paying_account_and_excludes_only_the_others() 
     // A denial does not open the host again.
     let path = format!("accounts/{}", late.account.did());
     assert_eq!(world.try_admin("DELETE", &path, Value::Null).await.0, 204);
+    assert!(!world.is_hosted(late.space).await);
     world.restore().await;
     for user in [&late, &User::new(4)] {
         assert_eq!(user.attach(&world).await, 403);
+    }
+
+    for (day, is_served) in [(32, true), (34, false)] {
+        skip_to(&mut world, day).await;
+        assert_eq!(world.is_hosted(free.space).await, is_served);
     }
 }
 

@@ -1,104 +1,201 @@
-//! Follows the manual's procedure for closing a host down.
+//! Closing a host down, and withdrawing that.
 
+use control_plane::wording::FormatNumber;
 use serde_json::{Value, json};
 
-use super::prices::skip_to;
-use super::sign_ups::set_closed;
+use super::prices::{assert_price, set_price, skip_to};
 use super::user::User;
-use super::world::{DAY, MB, START, World, free_tier, priced};
+use super::world::{DAY, MB, START, World, day, free_tier, priced};
 
-const BEGINS: u64 = 76;
-const ENDS: u64 = BEGINS + 120;
+/// The last second of `day`.
+fn end_of(day: u64) -> u64 {
+    (START / DAY + day + 1) * DAY - 1
+}
 
-async fn subscriptions(world: &World) -> Vec<(String, Vec<Value>)> {
-    let all = world.list("").await.into_iter();
-    all.map(|view| {
-        let payments = view["monthly_payments"].as_array().unwrap().clone();
-        (view["id"].as_str().unwrap().to_owned(), payments)
-    })
-    .collect()
+/// Closes the host down after `day`.
+pub(super) async fn close(world: &World, day: u64) -> Value {
+    let date = json!({ "date": end_of(day) });
+    world.admin("PUT", "closing", date).await
+}
+
+async fn try_close(world: &World, day: u64) -> u16 {
+    let date = json!({ "date": end_of(day) });
+    world.try_admin("PUT", "closing", date).await.0
 }
 
 #[tokio::test]
-#[ignore = "slow: ./test core"]
-async fn after_closing_down_nobody_is_charged_and_no_data_is_lost_before_the_date() {
+async fn a_closing_host_serves_everyone_for_nothing_and_keeps_its_dates() {
     for policy in [priced(), free_tier()] {
         let mut world = World::start(policy).await;
-        let mut users = Vec::new();
-        // They lapse before the procedure, during it, and never. The fifth shares a space.
-        for (number, dollars) in [(1, 5), (2, 15), (3, 100), (4, 100), (5, 100)] {
-            users.push(User::sign_up(&mut world, number, dollars, MB).await);
-        }
-        skip_to(&mut world, 40).await;
-        world.share(users[4].space).await;
-        for day in (45..BEGINS).step_by(5) {
-            world.share(users[4].space).await;
+        let lapsed = User::sign_up(&mut world, 1, 5, MB).await;
+        let monthly = User::sign_up(&mut world, 2, 100, MB).await;
+        let left = User::sign_up(&mut world, 3, 100, MB).await;
+        let suspended = User::sign_up(&mut world, 4, 100, MB).await;
+        for day in [31, 32, 68, 69] {
             skip_to(&mut world, day).await;
         }
-        let offline = if world.policy.free_tier.is_some() {
-            4
-        } else {
-            0
-        };
-        assert!(!world.is_hosted(users[offline].space).await);
-        users.push(User::new(6));
-        let refunded = users[5].pay(&world, 5).await;
-        users[5].start(&mut world, MB).await;
-        let running = users[2].pay_monthly(&world, 5).await;
-        let still_open = users[3].checkout(&world, 5, true).await.unwrap();
+        assert!(!world.is_hosted(lapsed.space).await);
+        let link = lapsed.last_mail(&world).own_link().unwrap().to_owned();
+        let running = monthly.pay_monthly(&world, 5).await;
+        let still_open = suspended.checkout(&world, 5, true).await.unwrap();
+        left.leave(&world).await;
+        let suspension = format!("suspensions/{}", suspended.account.did());
+        world.admin("PUT", &suspension, Value::Null).await;
+        world.run_jobs().await;
+        let users = [&lapsed, &monthly, &left, &suspended];
+        let balance = monthly.balance_cents(&world).await;
 
-        set_closed(&world, true).await;
-        world
-            .stripe
-            .refuse_checkouts(Some("more_permissions_required"));
-        if let Some(tier) = &mut world.policy.free_tier {
-            tier.space_bytes *= 1_000;
-            tier.space_writers *= 1_000;
-        }
-        world.restart().await;
-        for (id, _) in subscriptions(&world).await {
-            let until = json!({ "paid_until": START + ENDS * DAY });
-            world
-                .admin("PUT", &format!("subscriptions/{id}/paid-until"), until)
-                .await;
-        }
-        assert!(users[1].checkout(&world, 5, true).await.is_err());
-        // The webhook of this payment is lost.
-        world.stripe.complete(&still_open);
+        // Neither Stripe nor the mail server works, and the first review is a day late.
+        world.stripe.fail_with(Some(500));
+        world.inbox.set_down(true);
+        let deletable_at = close(&world, 110).await["deletable_at"].as_u64().unwrap();
+        skip_to(&mut world, 70).await;
+        world.stripe.fail_with(None);
+        world.inbox.set_down(false);
+        users.iter().for_each(|user| drop(user.mails(&world)));
+        let events = world.stripe.complete(&still_open).events;
+        world.deliver(&events).await;
+        skip_to(&mut world, 71).await;
+        assert_eq!(suspended.paid_cents(&world).await, 10_500);
+        assert!(world.stripe.is_paused(&running) && world.stripe.is_paused(&still_open));
 
-        skip_to(&mut world, BEGINS).await;
-        world.share(users[4].space).await;
-        world.admin("POST", "reconcile", Value::Null).await;
-        for (id, payments) in subscriptions(&world).await {
-            for payment in payments {
-                let payment = payment["id"].as_str().unwrap();
-                let path = format!("subscriptions/{id}/monthly-payments/{payment}");
-                world.admin("DELETE", &path, Value::Null).await;
-            }
+        let date = end_of(110).long_date();
+        for user in users {
+            let [mail] = user.mails(&world).try_into().unwrap();
+            assert_eq!(mail.subject, format!("Example closes down on {date}"));
+            assert!(
+                !mail.text.contains('$') && mail.own_link().is_none(),
+                "{mail:?}"
+            );
+            assert_eq!(user.checkout(&world, 5, false).await, Err(403));
+            assert_eq!(user.status(&world).await["closesAt"], end_of(110));
+            assert!(user.view(&world).await["owed"].is_null());
         }
+        for page in [world.home_page().await, world.page(&link).await] {
+            assert!(page.contains(&date) && !page.contains('$'), "{page}");
+        }
+        assert_eq!(User::new(5).attach(&world).await, 403);
 
-        skip_to(&mut world, BEGINS + 21).await;
-        world.deliver(&[world.stripe.refund(&refunded, 500)]).await;
-        world.remove_stripe_key().await;
-        for day in (BEGINS + 21..ENDS).step_by(7).chain([ENDS - 1]) {
-            skip_to(&mut world, day).await;
-            world.share(users[4].space).await;
-            assert!(world.deleted.is_empty(), "day {day}");
-            for user in &users {
-                assert!(
-                    world.is_hosted(user.space).await,
-                    "user {}, day {day}",
-                    user.number
-                );
-                assert!(user.checkout(&world, 5, true).await.is_err());
-            }
+        world.restore().await;
+        world.set_clock_error(60 * DAY.cast_signed());
+        world.review().await;
+        world.set_clock_error(0);
+        skip_to(&mut world, 110).await;
+        for (user, is_served) in users.into_iter().zip([true, true, false, false]) {
+            assert_eq!(world.is_hosted(user.space).await, is_served);
         }
+        assert_eq!(lapsed.status(&world).await["paidUntil"], end_of(110));
+        assert!(world.stripe.is_renewing(&running));
+
+        skip_to(&mut world, 111).await;
         assert!(!world.stripe.is_renewing(&running) && !world.stripe.is_renewing(&still_open));
-        assert!(
-            subscriptions(&world)
-                .await
-                .iter()
-                .all(|(_, payments)| payments.is_empty())
-        );
+        assert!(!world.is_hosted(monthly.space).await && !world.is_hosted(lapsed.space).await);
+        assert_eq!(monthly.status(&world).await["state"], "lapsed");
+        assert_eq!(world.list("lapsed").await.len(), 2);
+        assert_eq!(monthly.balance_cents(&world).await, balance);
+
+        for day in [135, day(deletable_at) - 1] {
+            skip_to(&mut world, day).await;
+            assert!(world.deleted.is_empty(), "day {day}");
+        }
+        let view = world.admin("GET", "closing", Value::Null).await;
+        assert_eq!(view["deletable_at"], deletable_at);
+        assert_eq!(view["monthly_payments"], 0);
+        world.run_until(day(deletable_at) + 1).await;
+        for (user, is_deleted) in users.into_iter().zip([true, true, true, false]) {
+            assert_eq!(world.deleted_on(user.space).is_some(), is_deleted);
+        }
     }
+}
+
+#[tokio::test]
+async fn a_closing_date_is_neither_close_nor_far_and_never_moves_earlier() {
+    let mut world = World::start(priced()).await;
+    let user = User::customer(&mut world, 5).await;
+    let granted = json!({ "paid_until": end_of(200) });
+    let path = format!("subscriptions/{}/paid-until", user.id());
+    world.admin("PUT", &path, granted).await;
+
+    let preview = format!("closing?date={}", end_of(40));
+    let preview = world.admin("GET", &preview, Value::Null).await;
+    assert!(preview["subscriptions"] == 1 && preview["later_grants"] == 1);
+    assert!(world.admin("GET", "closing", Value::Null).await["date"].is_null());
+
+    for (day, status) in [(30, 422), (4_000, 422), (60, 200), (59, 422)] {
+        assert_eq!(try_close(&world, day).await, status, "day {day}");
+    }
+    skip_to(&mut world, 50).await;
+    for day in [60, 400] {
+        assert_eq!(try_close(&world, day).await, 200);
+    }
+    world.run_jobs().await;
+    let date = end_of(400).long_date();
+    assert!(user.last_mail(&world).subject.ends_with(&date));
+    assert_eq!(user.status(&world).await["paidUntil"], end_of(400));
+
+    // A mistyped date binds the host for a month after its withdrawal, and its deletion date stays.
+    world.admin("DELETE", "closing", Value::Null).await;
+    assert_eq!(try_close(&world, 120).await, 422);
+    skip_to(&mut world, 81).await;
+    let view = close(&world, 120).await;
+    assert!(view["deletable_at"].as_u64() > Some(end_of(430)));
+}
+
+#[tokio::test]
+async fn a_withdrawal_resumes_the_payments_and_gives_everyone_the_grace_period() {
+    for withdrawn_on in [75, 105] {
+        let mut world = World::start(priced()).await;
+        let lapsed = User::sign_up(&mut world, 1, 5, MB).await;
+        let monthly = User::sign_up(&mut world, 2, 100, MB).await;
+        let left = User::sign_up(&mut world, 3, 5, MB).await;
+        skip_to(&mut world, 61).await;
+        left.leave(&world).await;
+        let running = monthly.pay_monthly(&world, 5).await;
+        close(&world, 100).await;
+        set_price(&mut world, 15).await;
+        for day in [62, withdrawn_on] {
+            skip_to(&mut world, day).await;
+        }
+
+        world.admin("DELETE", "closing", Value::Null).await;
+        world.run_jobs().await;
+        assert_eq!(lapsed.last_mail(&world).subject, "Example stays open");
+        assert_eq!(world.stripe.is_renewing(&running), withdrawn_on < 100);
+        assert!(withdrawn_on > 100 || !world.stripe.is_paused(&running));
+        assert!(!world.is_hosted(left.space).await);
+        let balance = monthly.balance_cents(&world).await;
+
+        world.restore().await;
+        for days in [1, 29] {
+            skip_to(&mut world, withdrawn_on + days).await;
+            assert!(world.is_hosted(lapsed.space).await);
+        }
+        assert_price(&world, &monthly, 5).await;
+        assert!(monthly.balance_cents(&world).await < balance - 400);
+        skip_to(&mut world, withdrawn_on + 31).await;
+        assert!(!world.is_hosted(lapsed.space).await);
+        assert_eq!(lapsed.offline_cents(&world).await, 0);
+    }
+}
+
+#[tokio::test]
+async fn a_process_that_cannot_read_the_closing_resumes_nothing() {
+    let mut world = World::start(priced()).await;
+    let user = User::customer(&mut world, 100).await;
+    let running = user.pay_monthly(&world, 5).await;
+    close(&world, 40).await;
+    world.run_jobs().await;
+
+    let damage = "UPDATE decisions SET document = x'7b' WHERE kind = 10";
+    world.execute(damage).await;
+    world.restart().await;
+    world.resize(user.space, 2 * MB).await;
+    skip_to(&mut world, 5).await;
+    assert!(world.stripe.is_paused(&running) && user.checkout(&world, 5, false).await.is_err());
+    assert_eq!(user.balance_cents(&world).await, 10_500);
+    assert_eq!(user.mails(&world).len(), 1);
+
+    world.merge_all_records().await;
+    world.run_jobs().await;
+    assert_eq!(user.status(&world).await["paidUntil"], end_of(40));
 }

@@ -412,6 +412,23 @@ async fn a_repeated_closure_of_sign_ups_survives_a_restore() {
 
 #[tokio::test]
 #[ignore = "slow: ./test core"]
+async fn a_repeated_closing_survives_a_restore() {
+    let date = json!({ "date": START + 40 * DAY });
+    crash_at_each_write(
+        customer,
+        async |world, _| _ = world.try_admin("PUT", "closing", date.clone()).await,
+        async |world, user| {
+            world.admin("PUT", "closing", date.clone()).await;
+            world.restore().await;
+            assert_eq!(user.status(world).await["paidUntil"], date["date"]);
+            assert_eq!(user.checkout(world, 5, false).await, Err(403));
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn each_step_of_a_rise_survives_a_crash_and_a_restore() {
     for crash_day in [0, 1, 31] {
         let prepare = async || {

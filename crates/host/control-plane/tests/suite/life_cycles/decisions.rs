@@ -32,6 +32,13 @@ async fn a_decision_fails_until_it_is_backed_up_and_has_its_effects_meanwhile() 
         ("PUT", "sign-ups", json!({ "closed": true }), true),
         ("PUT", "sign-ups", json!({ "closed": false }), true),
         ("PUT", "sign-ups", json!({ "per_day": null }), true),
+        (
+            "PUT",
+            "closing",
+            json!({ "date": now() + 40 * 86_400 }),
+            true,
+        ),
+        ("DELETE", "closing", Value::Null, true),
         ("POST", "operators", operator, true),
         ("DELETE", "operators/ann", Value::Null, true),
         (

@@ -46,6 +46,15 @@ pub(super) fn quoted_dollars(text: &str) -> Option<u64> {
         .ok()
 }
 
+/// The midnight of each date that follows `phrase` in `text`, in seconds since 1970.
+pub(super) fn dates_after(text: &str, phrase: &str) -> impl Iterator<Item = u64> {
+    text.split(phrase).skip(1).map(|rest| {
+        let (fields, _) = BrokenDownTime::parse_prefix("%d %B %Y", rest).unwrap();
+        let midnight = Offset::UTC.to_timestamp(fields.to_date().unwrap().into());
+        midnight.unwrap().as_second().cast_unsigned()
+    })
+}
+
 impl Mail {
     /// The link that contains `path`, without its origin.
     pub(super) fn link(&self, path: &str) -> &str {
@@ -79,10 +88,7 @@ impl Mail {
     /// Each paragraph that states a deletion date, with that date in seconds since 1970.
     pub(super) fn dates(&self) -> impl Iterator<Item = (u64, &str)> {
         self.text.split("\n\n").filter_map(|paragraph| {
-            let (_, rest) = paragraph.split_once("is kept until ")?;
-            let (fields, _) = BrokenDownTime::parse_prefix("%d %B %Y", rest).unwrap();
-            let midnight = Offset::UTC.to_timestamp(fields.to_date().unwrap().into());
-            Some((midnight.unwrap().as_second().cast_unsigned(), paragraph))
+            Some((dates_after(paragraph, "is kept until ").next()?, paragraph))
         })
     }
 }

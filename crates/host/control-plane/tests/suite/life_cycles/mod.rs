@@ -25,6 +25,7 @@ mod pools;
 mod prices;
 mod returning;
 mod rollback;
+mod schedule;
 mod self_service;
 mod sign_ups;
 mod standing;

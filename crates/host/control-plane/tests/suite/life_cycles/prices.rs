@@ -1,11 +1,11 @@
-//! A lower price applies at once. A rise is announced after a day, and applies 30 days later.
+//! A lower price applies after a day. A rise is announced after a day, and applies 30 days later.
 
 use control_plane::wording::FormatNumber;
 use minca_hosting::billing::Money;
 use serde_json::Value;
 
 use super::user::User;
-use super::world::{DAY, HOUR, MB, START, World, free_tier, priced};
+use super::world::{DAY, HOUR, MB, START, World, day, free_tier, now, priced};
 
 /// Restarts the host with this price for a megabyte, and runs its jobs.
 pub(super) async fn set_price(world: &mut World, dollars: i64) {
@@ -39,7 +39,7 @@ pub(super) async fn overview(world: &World) -> String {
 
 /// Runs the jobs on `day`, and on no day before.
 pub(super) async fn skip_to(world: &mut World, day: u64) {
-    world.advance(START + day * DAY - super::world::now()).await;
+    world.advance(START + day * DAY - now()).await;
     world.run_jobs().await;
 }
 
@@ -47,7 +47,6 @@ pub(super) async fn skip_to(world: &mut World, day: u64) {
 async fn a_rise_is_mailed_once_after_a_day_and_applies_after_31_days() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 100).await;
-    let paid_until = user.status(&world).await["paidUntil"].clone();
     set_price(&mut world, 15).await;
 
     let date = (START + 31 * DAY).long_date();
@@ -65,7 +64,11 @@ async fn a_rise_is_mailed_once_after_a_day_and_applies_after_31_days() {
         mail.text.contains(&rise) && mail.text.contains("$15.00 instead of $5.00"),
         "{mail:?}"
     );
+    assert!(mail.text.contains("The balance is $99.83") && mail.own_link().is_some());
     assert!(world.home_page().await.contains(&rise));
+    let status = user.status(&world).await;
+    let paid_until = status["paidUntil"].clone();
+    assert_eq!(status["rise"]["at"], START + 31 * DAY);
     world.stripe.take_requests();
     let newcomer = User::sign_up(&mut world, 2, 100, MB).await;
     assert!(world.stripe.take_requests()[0].params["custom_text[submit][message]"].contains(&rise));
@@ -81,8 +84,124 @@ async fn a_rise_is_mailed_once_after_a_day_and_applies_after_31_days() {
     skip_to(&mut world, 31).await;
     assert_price(&world, &user, 15).await;
     assert!(!overview(&world).await.contains(&rise) && user.mails(&world).is_empty());
+    let drift = user.status(&world).await["paidUntil"].as_u64().unwrap();
+    assert!(drift.abs_diff(paid_until.as_u64().unwrap()) <= 1);
+}
+
+#[tokio::test]
+async fn a_lower_price_waits_a_day_and_every_change_is_audited() {
+    let mut world = World::start(free_tier()).await;
+    let user = User::customer(&mut world, 100).await;
+    let per_gb = async |world: &World| description(world).await["fund"]["perGb"].take();
+    set_price(&mut world, 6).await;
+    skip_to(&mut world, 1).await;
+    user.mails(&world);
+
+    // A typing error neither applies, nor withdraws the rise. A raised limit does not wait for it.
+    world.policy.free_tier.as_mut().unwrap().account_bytes = MB / 4;
+    set_price(&mut world, 1).await;
+    world.advance(23 * HOUR).await;
+    world.run_jobs().await;
+    assert_eq!(per_gb(&world).await, "5000");
+    assert_eq!(description(&world).await["limits"]["accountBytes"], MB / 4);
+    assert!(overview(&world).await.contains("undo this unnoticed"));
+    set_price(&mut world, 6).await;
+    skip_to(&mut world, 31).await;
+    assert!(per_gb(&world).await == "6000" && user.mails(&world).is_empty());
+
     set_price(&mut world, 2).await;
-    assert_price(&world, &user, 2).await;
+    skip_to(&mut world, 32).await;
+    assert_eq!(per_gb(&world).await, "2000");
+
+    let audit = world.admin("GET", "audit", Value::Null).await.to_string();
+    for text in [
+        "in force: $6000 per GB",
+        "in force: $2000 per GB",
+        ": $1000 per GB",
+        "proposed for",
+        "announced for",
+    ] {
+        assert!(audit.contains(text), "no {text:?} in {audit}");
+    }
+}
+
+#[tokio::test]
+async fn the_text_for_a_price_waits_for_that_price() {
+    let mut world = World::start(priced()).await;
+    User::customer(&mut world, 100).await;
+    world.price_text = "Three coffees".to_owned();
+    set_price(&mut world, 15).await;
+    for (day, is_shown) in [(1, false), (31, true)] {
+        skip_to(&mut world, day).await;
+        assert_eq!(
+            description(&world).await["price"] == "Three coffees",
+            is_shown
+        );
+        assert_eq!(world.home_page().await.contains("Three coffees"), is_shown);
+    }
+}
+
+#[tokio::test]
+async fn estimates_allow_for_a_rise_and_a_monthly_payer_hears_of_a_shortfall() {
+    let mut world = World::start(free_tier()).await;
+    let monthly = User::sign_up(&mut world, 1, 50, MB).await;
+    monthly.pay_monthly(&world, 5).await;
+    // Its size has changed without changing its rate, which is zero.
+    let small = User::sign_up(&mut world, 2, 5, MB / 6).await;
+    world.policy.free_tier = None;
+    set_price(&mut world, 30).await;
+    skip_to(&mut world, 1).await;
+    let mail = monthly.last_mail(&world);
+    assert!(
+        mail.text
+            .contains("$5 keeps its amount, and will be too small"),
+        "{mail:?}"
+    );
+
+    let page = world
+        .page(small.last_mail(&world).own_link().unwrap())
+        .await;
+    let date = (START + 91 * DAY).long_date();
+    assert!(
+        page.contains(&format!(
+            "If you pay $5, the balance lasts about 3 months, until {date}"
+        )),
+        "{page}"
+    );
+}
+
+#[tokio::test]
+async fn a_rise_that_is_late_or_withdrawn_ends_nothing_and_keeps_the_date_steady() {
+    let mut world = World::start(priced()).await;
+    let user = User::customer(&mut world, 10).await;
+    set_price(&mut world, 50).await;
+    skip_to(&mut world, 1).await;
+    let paid_until = user.status(&world).await["paidUntil"].as_u64().unwrap();
+    assert_eq!(day(paid_until), 34);
+
+    // The retention clock falls behind, which postpones the rise.
+    let lag = 12 * DAY;
+    let sql = format!("UPDATE retention_clock SET trusted = trusted - {lag}");
+    for today in [30, 32, 33, 36, 41] {
+        world.advance(START + today * DAY - now()).await;
+        if today == 30 {
+            world.execute(&sql).await;
+        }
+        world.run_jobs().await;
+        let status = user.status(&world).await;
+        assert!(world.is_hosted(user.space).await && status["state"] == "active");
+        let stated = status["paidUntil"].as_u64().unwrap();
+        assert!(
+            stated > now() && (today > 33 || stated == paid_until),
+            "day {today}"
+        );
+    }
+    assert_price(&world, &user, 5).await;
+
+    set_price(&mut world, 5).await;
+    let status = user.status(&world).await;
+    assert_eq!(status["paidUntil"], START + 60 * DAY);
+    assert!(status["notices"].is_null() && status["rise"].is_null());
 }
 
 #[tokio::test]
@@ -217,6 +336,7 @@ async fn an_amount_that_was_quoted_before_a_rise_stays_sufficient() {
     }
     let dollars = user.last_mail(&world).amount().unwrap();
 
+    world.policy.pricing.as_mut().unwrap().min_payment = Money::from_cents(10_000);
     set_price(&mut world, 500).await;
     for day in [62, 92, 110] {
         skip_to(&mut world, day).await;
@@ -225,4 +345,22 @@ async fn an_amount_that_was_quoted_before_a_rise_stays_sufficient() {
     user.pay(&world, dollars).await;
     world.review().await;
     assert!(world.is_hosted(user.space).await);
+}
+
+#[tokio::test]
+async fn nothing_is_quoted_while_granted_time_waits_for_the_retention_clock() {
+    let mut world = World::start(priced()).await;
+    let user = User::new(1);
+    let path = format!("subscriptions/{}/paid-until", user.id());
+    let until = serde_json::json!({ "paid_until": START + DAY });
+    world.admin("PUT", &path, until).await;
+    user.start(&mut world, 4 * MB).await;
+
+    world.advance(32 * DAY).await;
+    let lag = 5 * DAY;
+    let sql = format!("UPDATE retention_clock SET trusted = trusted - {lag}");
+    world.execute(&sql).await;
+    world.run_jobs().await;
+    assert!(world.is_hosted(user.space).await);
+    assert!(user.status(&world).await["amountDue"].is_null());
 }

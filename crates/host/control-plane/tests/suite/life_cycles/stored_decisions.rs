@@ -144,6 +144,7 @@ async fn a_bucket_with_only_the_old_form_restores_the_price_and_closed_sign_ups(
 async fn a_stale_backup_of_the_old_form_does_not_replace_a_changed_decision() {
     let (mut world, user, backups) = upgraded_host().await;
     set_price(&mut world, 2).await;
+    skip_to(&mut world, 1).await;
     set_closed(&world, false).await;
     world.back_up_all().await;
     let commitments = world.store().commitments().await.unwrap();

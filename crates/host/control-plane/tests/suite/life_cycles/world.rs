@@ -114,6 +114,8 @@ struct Database {
 
 pub(super) struct World {
     pub(super) policy: Policy,
+    /// The setting `hosting.price`, from the next restart.
+    pub(super) price_text: String,
     pub(super) stripe: StripeServer,
     pub(super) inbox: Inbox,
     pub(super) objects: FlakyBucket<InMemory>,
@@ -226,6 +228,7 @@ impl World {
             service: Arc::new(service),
             deleted: BTreeMap::new(),
             client: None,
+            price_text: settings().price,
             reader_key: None,
             wallet: None,
             cookie: Cell::default(),
@@ -262,6 +265,7 @@ impl World {
         let settings = Settings {
             name: "Example".to_owned(),
             url: self.origin.clone(),
+            price: self.price_text.clone(),
             requests_per_minute: u32::MAX,
             ..settings()
         };

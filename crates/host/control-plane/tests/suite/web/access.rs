@@ -17,13 +17,13 @@ const ROLES: [&str; 3] = ["viewer", "support", "admin"];
 const OPERATIONS: [&str; 3] = [
     "list_spaces get_space explain_space list_stalled search list_accounts get_repair list_subscriptions
     get_subscription list_limited get_ledger export_usage get_top get_sign_ups list_suspensions get_cluster
-    list_audit_entries get_openapi list_transfers export_books list_paying_accounts",
+    list_audit_entries get_openapi list_transfers export_books list_paying_accounts get_closing",
     "take_down preview_erasure erase export_account allow_account deny_account set_quota reset_quota
     set_allowances reset_allowances set_paid_until add_credit suspend lift_suspension assign_transfer
     dismiss_transfer cancel_monthly_payment remove_address",
     "add_space remove_space import_space flush request_repair pause_bucket resume_bucket set_sign_ups sweep
     reconcile drain_worker undrain_worker list_operators add_operator revoke_operator rescan
-    export_reminder_addresses",
+    export_reminder_addresses set_closing withdraw_closing",
 ];
 
 impl AdminPort {

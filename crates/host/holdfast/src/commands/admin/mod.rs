@@ -2,6 +2,7 @@
 
 mod amounts;
 mod billing;
+mod closing;
 mod cluster;
 mod payers;
 mod render;
@@ -185,6 +186,8 @@ enum AdminCommand {
         #[command(flatten)]
         config: ConfigArgs,
     },
+    /// Close the host down on a date, postpone that, or withdraw it
+    Close(closing::CloseArgs),
     /// Suspend an account, a subscription, a space or an IP address; its data is kept
     Suspend {
         /// An account's DID, `subscription:DID`, a space id or an IP address
@@ -237,6 +240,7 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
     match &args.command {
         AdminCommand::Support(command) => Box::pin(support::run(&runner, command)).await,
         AdminCommand::Transfers(command) => Box::pin(transfers::run(&runner, command)).await,
+        AdminCommand::Close(args) => Box::pin(closing::run(&runner, args)).await,
         AdminCommand::Cluster(_) => runner.call::<ClusterView>(Method::GET, "cluster").await,
         AdminCommand::Drain { worker, undo, .. } => {
             let path = format!("cluster/draining/{}", url_encode(worker));

@@ -264,7 +264,7 @@ pub(super) async fn run(runner: &CommandRunner, command: &SupportCommand) -> Res
 }
 
 /// Shows what an action deletes, and fails unless the operator agrees or has passed `--yes`.
-fn confirm(effects: &str, is_confirmed: bool) -> Result<()> {
+pub(super) fn confirm(effects: &str, is_confirmed: bool) -> Result<()> {
     eprint_line(effects);
     if is_confirmed {
         return Ok(());
@@ -329,27 +329,30 @@ async fn download_account(runner: &CommandRunner, id: &str, out: impl Write) -> 
 /// Admits exactly the accounts of the preview, one by one. A repeat continues with the rest.
 async fn allow_paying(runner: &CommandRunner, is_confirmed: bool) -> Result<()> {
     let mut accounts = BTreeSet::new();
+    let mut excluded = 0;
     let mut query = Some(String::new());
     while let Some(current) = query {
         let path = format!("/admin/paying-accounts{current}");
         let page: PayingAccountsView = runner.client.get(&path).await?;
         accounts.extend(page.accounts);
+        excluded += page.excluded;
         query = page
             .next
             .map(|next| format!("?after={}", url_encode(&next)));
     }
+    let others = format!(
+        "Approval excludes {} that never paid. Each gets a notice, and goes offline after the grace \
+         period.",
+        plural(excluded, "account")
+    );
     if accounts.is_empty() {
-        eprint_line("No paying account lacks an admission.");
+        eprint_line(format!("No paying account lacks an admission. {others}"));
         return Ok(());
     }
 
     accounts.iter().for_each(eprint_line);
     let count = plural(accounts.len(), "paying account");
-    let effects = format!(
-        "This admits {count}. Once the host is private, all other accounts go offline, with the \
-         usual notice."
-    );
-    confirm(&effects, is_confirmed)?;
+    confirm(&format!("This admits {count}. {others}"), is_confirmed)?;
 
     for account in accounts {
         let path = format!("accounts/{}", url_encode(&account));

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use anyhow::Result;
-use control_plane::wording::{APPROVAL_DELAYED, describe_rises_for_staff};
+use control_plane::wording::{
+    APPROVAL_DELAYED, describe_closing_for_staff, describe_schedule_for_staff,
+};
 
 use super::{Finding, Storage};
 
@@ -27,12 +29,19 @@ impl Storage {
         let (Some(database), Ok(Some(settings))) = (&self.database, self.config.hosting()) else {
             return Ok(Vec::new());
         };
-        let Some(commitments) = database.store().commitments().await? else {
+        let store = database.store();
+        if let Some(date) = store.closing().await?.date() {
+            let remains = store.remains_after(date).await?;
+            let deletable_at = remains.deletable_at(date, &settings);
+            let text = describe_closing_for_staff(date, deletable_at, remains.monthly_payments);
+            return Ok(vec![("closing", text)]);
+        }
+        let Some(commitments) = store.commitments().await? else {
             return Ok(Vec::new());
         };
 
-        let rises = describe_rises_for_staff(&commitments.apply(&settings));
-        let mut lines: Vec<_> = rises.into_iter().map(|text| ("price", text)).collect();
+        let changes = describe_schedule_for_staff(&commitments.apply(&settings));
+        let mut lines: Vec<_> = changes.into_iter().map(|text| ("price", text)).collect();
         if commitments.delays_approval(&settings) {
             lines.push(("approval", APPROVAL_DELAYED.to_owned()));
         }

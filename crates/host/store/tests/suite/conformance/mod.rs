@@ -156,6 +156,7 @@ macro_rules! conformance_tests {
             records::a_page_has_the_row_tombstone_and_pending_backup_of_each_record,
             records::decisions_are_applied_to_a_page_of_restored_subscriptions,
             records::each_unknown_kind_of_decision_is_named_once,
+            records::a_closing_changes_atomically_and_its_remains_are_summed,
             mailbox::mail_is_stored_once_paged_purged_and_expired,
             mailbox::mail_quotas_hold_under_concurrent_drops,
             mailbox::the_mail_feed_has_stored_and_recently_published_blobs,

@@ -1,9 +1,11 @@
 //! The operations with which a restore handles a page of host records.
 
+use minca_hosting::closing::{Closing, ClosingError};
+use minca_hosting::retention::Clocks;
 use minca_record::content_id::ContentId;
 use store::{
     BackupKind, BackupState, Decision, DecisionContent, DeletionPermit, RecordKey, RecordKind,
-    RecordRow, RecordState, SignUps, Store, SuspensionTarget, WalletRecord,
+    RecordRow, RecordState, Remains, SignUps, Store, SuspensionTarget, WalletRecord,
 };
 
 use super::hosting_helpers::{account_of, attach};
@@ -136,4 +138,34 @@ pub(crate) async fn each_unknown_kind_of_decision_is_named_once(store: &Store) {
     }
     let kinds = store.unknown_decision_kinds().await.unwrap();
     assert_eq!(kinds, ["holiday", "discount"]);
+}
+
+pub(crate) async fn a_closing_changes_atomically_and_its_remains_are_summed(store: &Store) {
+    let date = 40 * 86_400;
+    assert_eq!(store.remains_after(date).await.unwrap(), Remains::default());
+    for (date, expected) in [(date, Ok(())), (date - 1, Err(ClosingError::Earlier))] {
+        let announce = |closing: &mut Closing| closing.announce(date, Clocks::at(7));
+        let result = store.change_closing(announce, "ann", 7).await;
+        assert_eq!(result.unwrap(), expected);
+    }
+    assert_eq!(store.closing().await.unwrap().date(), Some(date));
+
+    attach(store, 1, 1, 0).await;
+    attach(store, 2, 2, 0).await;
+    let mut subscription = store.subscription(&id(1)).await.unwrap().unwrap();
+    let replaces = Some(subscription.revision);
+    subscription.extend_paid_until(u64::from(u32::MAX) + 1);
+    subscription.lifecycle.retention.keep_until(date);
+    let change = store::SubscriptionChange::new(&subscription, replaces);
+    store.write_subscription(&change).await.unwrap();
+    let expected = Remains {
+        subscriptions: 2,
+        monthly_payments: 0,
+        later_grants: 1,
+        kept_until: subscription.lifecycle.retention.kept_until(),
+    };
+    assert_eq!(
+        store.remains_after(u32::MAX.into()).await.unwrap(),
+        expected
+    );
 }

@@ -456,6 +456,7 @@ async fn exercise_reviews(store: &Store, from: u32, passed: ContentId) {
 
     store.request_reviews_for_space(&passed).await.unwrap();
     store.request_reviews_for_resized(0).await.unwrap();
+    store.remains_after(1).await.unwrap();
     store
         .request_all_reviews("", Some(1), None, 3)
         .await

@@ -5,7 +5,7 @@ pub(crate) mod audit;
 pub(crate) mod decisions;
 pub(crate) mod erasure;
 mod erasure_lookup;
-mod sales;
+pub(crate) mod sales;
 pub(crate) mod search;
 pub(crate) mod sessions;
 mod size;

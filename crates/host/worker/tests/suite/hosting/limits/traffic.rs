@@ -135,7 +135,7 @@ async fn a_second_subscription_to_a_carry_space_adds_no_allowance() {
         paid_until: 0,
         unpaid_from: 0,
         lapses_at: 0,
-        renews_at: None,
+        projection: Default::default(),
     });
     let mut second = Subscription::new(id(&Account::new(2)), 2);
     second.carry = Some(account.carry());

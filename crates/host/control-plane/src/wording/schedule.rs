@@ -1,0 +1,206 @@
+//! Describes the coming changes of the host's terms, for subscribers and for staff.
+
+use std::time::Duration;
+
+use minca_hosting::billing::Money;
+use minca_hosting::commitments::{Commitments, Price, Rise};
+use minca_hosting::policy::{FreeTier, Policy};
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+
+use super::{FormatMoney, FormatNumber};
+
+/// Tells staff that the host cannot become private until its paying accounts are admitted.
+pub const APPROVAL_DELAYED: &str = "The host still admits every account, because `hosting.approval` \
+    and `hosting.accounts` wait until the paying accounts are admitted: run `holdfast admin allow \
+    --paying`.";
+
+/// The sentence about the announced rise, if there is one.
+pub(crate) fn describe_announced_rise(policy: &Policy) -> Option<String> {
+    Some(describe(&policy.price_changes.announced?, policy))
+}
+
+/// Tells staff of each coming change of the price, even before it is published.
+pub fn describe_schedule_for_staff(policy: &Policy) -> Vec<String> {
+    let changes = &policy.price_changes;
+    let announced = changes.announced.map(|rise| (rise, "This is announced."));
+    let proposed = changes
+        .proposed
+        .map(|rise| (rise, "This is not announced yet."));
+    let rises = announced.into_iter().chain(proposed);
+    let cut = changes.cut.map(|(pricing, at)| {
+        format!(
+            "From {}, storage costs ${} per GB for 30 days, and the smallest payment is ${}. Until \
+             then, you can undo this unnoticed.",
+            units::format_time(at),
+            pricing.per_gb,
+            pricing.min_payment
+        )
+    });
+    let rises = rises.map(|(rise, state)| format!("{} {state}", describe(&rise, policy)));
+    cut.into_iter().chain(rises).collect()
+}
+
+/// Tells staff of the closing `date`, and when the host may be deleted. `monthly_payments` counts
+/// the subscriptions that still have one.
+pub fn describe_closing_for_staff(date: u64, deletable_at: u64, monthly_payments: u64) -> String {
+    let mut text = format!(
+        "The last day of service is {}. Keep the host running until {}, when every stated date has \
+         passed. Then check with `holdfast doctor` that none has moved, and delete it.",
+        date.date(),
+        units::format_time(deletable_at)
+    );
+    if monthly_payments > 0 {
+        text += &format!(
+            " Keep the Stripe key until the host has cancelled the monthly payments of {}.",
+            monthly_payments.counted("subscription")
+        );
+    }
+    text
+}
+
+/// The price in force and its coming changes, for the audit log.
+pub(crate) fn describe_commitments(commitments: &Commitments) -> String {
+    let (price, changes) = commitments.schedule();
+    let mut parts = vec![format!("in force: {}", list_price(price))];
+    parts.extend(changes.cut.map(|(pricing, at)| {
+        let pricing = Some(pricing);
+        let price = list_price(Price { pricing, ..price });
+        format!("lower from {}: {price}", at.date())
+    }));
+    for (name, rise) in [
+        ("announced", changes.announced),
+        ("proposed", changes.proposed),
+    ] {
+        let describe =
+            |rise: Rise| format!("{name} for {}: {}", rise.at.date(), list_price(rise.price));
+        parts.extend(rise.map(describe));
+    }
+    parts.join("; ")
+}
+
+fn list_price(price: Price) -> String {
+    let grace = units::describe_duration(Duration::from_secs(price.grace_seconds));
+    let pricing = price.pricing.map(|pricing| {
+        format!(
+            "${} per GB, minimum ${}",
+            pricing.per_gb, pricing.min_payment
+        )
+    });
+    let tier = price.free_tier.map(|tier| {
+        let idle = tier.idle_days.map(|days| format!(", idle-days {days}"));
+        format!(
+            "{} free (space-writers {}, space-size {}, window-days {}, grace-days {}{})",
+            tier.account_bytes.size(),
+            tier.space_writers,
+            tier.space_bytes.size(),
+            tier.window_days,
+            tier.grace_days,
+            idle.unwrap_or_default()
+        )
+    });
+    let parts = pricing.into_iter().chain(tier);
+    let parts: Vec<_> = parts.chain([format!("grace of {grace}")]).collect();
+    parts.join(", ")
+}
+
+/// Tells a subscription that stores `bytes` what `rise` means for it at `now`.
+pub(crate) fn describe_own_rise(
+    rise: &Rise,
+    policy: &Policy,
+    subscription: &Subscription,
+    bytes: u64,
+    now: u64,
+) -> String {
+    let id = &subscription.id;
+    let mut sentences = vec![describe(rise, policy)];
+    let [old, new] = [Price::of(policy), rise.price].map(|price| price.monthly_rate(id, bytes));
+    if new != old {
+        // Show more decimals if the two amounts differ by less than a cent.
+        let decimals = if (new - old).cents() > 0 { 2 } else { 6 };
+        sentences.push(format!(
+            "With {} stored, 30 days then cost {} instead of {}.",
+            bytes.size(),
+            new.micros().dollars(decimals),
+            old.micros().dollars(decimals)
+        ));
+    }
+
+    let projection = subscription.project(policy, now);
+    let balance = subscription.ledger.balance().amount(now);
+    sentences.push(format!("The balance is {}.", balance.micros().dollars(2)));
+    if new > Money::ZERO && projection.paid_until > now {
+        sentences.push(format!(
+            "With this change, the paid time is expected to run out on {}.",
+            projection.paid_until.long_date()
+        ));
+    } else if old == Money::ZERO
+        && new > Money::ZERO
+        && let Some(at) = projection.quota_applies_at(bytes, policy)
+    {
+        sentences.push(format!(
+            "Without a payment, the largest spaces are expected to go offline on {}.",
+            at.long_date()
+        ));
+    }
+
+    if matches!(id, SubscriptionId::Space(_)) {
+        // Anyone can get a space's mails, so they do not say who pays how much.
+        sentences.push("Any monthly payment keeps its amount, so it may be too small.".to_owned());
+    } else if subscription.lifecycle.renews() && projection.renews_at.is_none() {
+        let working = subscription.lifecycle.renewals.iter();
+        let working = working.filter(|renewal| renewal.is_working());
+        let total = working.fold(Money::ZERO, |sum, renewal| sum + renewal.amount);
+        sentences.push(format!(
+            "The monthly payment of ${total} keeps its amount, and will be too small: it must be at \
+             least ${}.",
+            new.next_dollar()
+        ));
+    }
+    sentences.join(" ")
+}
+
+fn describe(rise: &Rise, policy: &Policy) -> String {
+    let old = Price::of(policy);
+    let new = rise.price;
+    let mut changes = Vec::new();
+
+    if let Some((old, new)) = old.pricing.zip(new.pricing) {
+        if new.per_gb != old.per_gb {
+            changes.push(format!("storage costs ${} per GB for 30 days", new.per_gb));
+        }
+        if new.min_payment != old.min_payment {
+            changes.push(format!("the smallest payment is ${}", new.min_payment));
+        }
+    }
+    match (old.free_tier, new.free_tier) {
+        (Some(_), None) => changes.push("there is no free tier".to_owned()),
+        (Some(old), Some(new)) => {
+            let account_bytes = new.account_bytes;
+            if account_bytes != old.account_bytes {
+                changes.push(format!(
+                    "an account stores {} for free",
+                    account_bytes.size()
+                ));
+            }
+            if new
+                != (FreeTier {
+                    account_bytes,
+                    ..old
+                })
+            {
+                changes.push("the free tier's other limits are stricter".to_owned());
+            }
+        }
+        (None, _) => {}
+    }
+    if new.grace_seconds != old.grace_seconds {
+        let grace = units::describe_duration(Duration::from_secs(new.grace_seconds));
+        changes.push(format!("hosting outlasts the paid time by at most {grace}"));
+    }
+
+    if changes.is_empty() {
+        // The settings have just been changed back, and the next billing round withdraws the rise.
+        changes.push("the price stays as it is".to_owned());
+    }
+    format!("From {}, {}.", rise.at.long_date(), changes.join(", and "))
+}
