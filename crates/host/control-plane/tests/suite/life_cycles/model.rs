@@ -99,6 +99,8 @@ struct Simulation {
     has_bounced: bool,
     /// Each earlier price in the settings, and when it was replaced.
     former_prices: Vec<(u64, Price)>,
+    /// The prices of the settings that were seen to apply. A lower price first waits for a day.
+    applied_prices: Vec<Price>,
     counts: BTreeMap<&'static str, u64>,
 }
 
@@ -370,18 +372,24 @@ impl Simulation {
         if subscription.ledger.balance().lapses_at() <= now() || terms.monthly_rate == Money::ZERO {
             return;
         }
+        let policy = self.world.service.policy();
+        let wanted = Price::of(&self.world.policy);
+        match policy.price_changes.cut {
+            Some((_, at)) => assert!(at <= now() + DAY, "a lower price waits too long: {context}"),
+            None if !self.applied_prices.contains(&wanted) => self.applied_prices.push(wanted),
+            None => {}
+        }
         for price in self.prices_since(now() - 31 * DAY) {
             // A change of under 5% is recorded a day later.
             let most = price.monthly_rate(&id, terms.bytes).micros() * 106 / 100;
             assert!(
-                terms.monthly_rate.micros() <= most,
+                terms.monthly_rate.micros() <= most || !self.applied_prices.contains(&price),
                 "charged more than {price:?}: {context}"
             );
             let has_grace = price.free_tier.is_some() || terms.grace_seconds >= price.grace_seconds;
             assert!(has_grace, "less grace than {price:?}: {context}");
         }
 
-        let policy = self.world.service.policy();
         let can_mail = life.has_address && !self.has_bounced && now() >= self.mail_outage.0;
         if let Some(rise) = policy.price_changes.announced.filter(|_| can_mail)
             && rise.price.monthly_rate(&id, bytes) > policy.terms(&id, bytes).monthly_rate
@@ -882,6 +890,7 @@ async fn random_life_cycles_lose_neither_data_nor_money() {
             is_closed: false,
             has_bounced: false,
             former_prices: Vec::new(),
+            applied_prices: Vec::new(),
             counts,
         };
         Box::pin(simulation.run()).await;
