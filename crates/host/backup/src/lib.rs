@@ -62,10 +62,10 @@ pub use records::{
     SentMail, encrypt_document,
 };
 pub use restore::{
-    CopyReport, Migration, MigrationReport, ReferenceBilling, ReferenceDatabase, ReferenceError,
-    RehearsalReport, Restore, RestoreError, RestoreSummary, RestoredRecords, SecretError,
-    UnknownSpaceOutcome, adopt_files, forget_missing_segments, listed_spaces, merge_deferred_space,
-    resolve_unknown_space, restore_records,
+    Comparison, CopyReport, Migration, MigrationReport, ReferenceBilling, ReferenceDatabase,
+    ReferenceError, RehearsalReport, Restore, RestoreError, RestoreSummary, RestoredRecords,
+    SecretError, UnknownSpaceOutcome, adopt_files, forget_missing_segments, listed_spaces,
+    merge_deferred_space, resolve_unknown_space, restore_records,
 };
 pub use scrub::{
     CompletedChecks, Difference, FileFault, Findings, Inconsistency, InconsistencyKind, Repair,

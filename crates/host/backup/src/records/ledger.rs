@@ -213,6 +213,21 @@ pub(super) async fn list_ledger(
 }
 
 impl HostBucket {
+    /// Reads the entry with `key` of a ledger. `None` if it is missing or unreadable.
+    pub(crate) async fn ledger_entry_backup(
+        &self,
+        id: &SubscriptionId,
+        key: &str,
+        secret: &BucketSecret,
+    ) -> Result<Option<Entry>, BucketError> {
+        let key = RecordKey::ledger_entry(id, key);
+        let history = History::<LedgerEntries>::new(self, secret, &key.id)?;
+        Ok(match Box::pin(history.read()).await?.backup {
+            super::Backup::Present(entry) => Some(entry),
+            _ => None,
+        })
+    }
+
     /// Stores a ledger entry without comparing it with the database or the bucket.
     pub async fn put_ledger_entry(
         &self,

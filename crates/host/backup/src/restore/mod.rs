@@ -45,7 +45,8 @@ use migration::DatabaseCopy;
 pub use adoption::adopt_files;
 pub use deferred::merge_deferred_space;
 pub use migration::{
-    CopyReport, Migration, MigrationReport, ReferenceBilling, ReferenceDatabase, ReferenceError,
+    Comparison, CopyReport, Migration, MigrationReport, ReferenceBilling, ReferenceDatabase,
+    ReferenceError,
 };
 pub use reconciliation::forget_missing_segments;
 pub use records::{RestoredRecords, restore_records};
@@ -124,6 +125,8 @@ pub struct RestoreSummary {
     pub migration: Option<MigrationReport>,
     /// What was copied from the reference host's database, if one was given.
     pub copy: Option<CopyReport>,
+    /// After an import, the result of [`Restore::count_unadmitted`].
+    pub unadmitted: u64,
 }
 
 /// Restores a database from its bucket. Holds the database, the bucket and the host settings that a
@@ -150,8 +153,8 @@ pub struct Restore<'a> {
 
 impl Restore<'_> {
     /// Completes the bucket from a reference host's `database`, in preparation for
-    /// [`Restore::migrate`]. A bucket that is already converted only gets the files that it lacks.
-    /// Changes nothing if the database is invalid, or older than the bucket.
+    /// [`Restore::migrate`]. A bucket that is already converted only gets the files that it lacks,
+    /// and [`CopyReport::comparison`] has the rest. Changes nothing if the database is invalid, or older than the bucket.
     pub fn copy<'a>(
         &'a self,
         database: &'a ReferenceDatabase,
@@ -160,6 +163,7 @@ impl Restore<'_> {
             self.progress.begin(RestorePhase::Copy);
             let copy = DatabaseCopy {
                 database,
+                store: self.store,
                 bucket: self.bucket,
                 secret: &self.secret()?,
                 now: (self.clock)(),
@@ -275,6 +279,29 @@ impl Restore<'_> {
             };
             merge.with_leases(Box::pin(merge.run(scope))).await
         })
+    }
+
+    /// Counts the subscriptions that a private host takes offline, because their accounts are
+    /// neither listed nor admitted. The reference host's `--allow` is not in its data.
+    pub async fn count_unadmitted(&self) -> Result<u64> {
+        let Some(listed) = &self.policy.allowlist else {
+            return Ok(0);
+        };
+        let mut count = 0;
+        let mut after = None;
+        loop {
+            let page = self.store.subscriptions(after.as_ref(), PAGE_SIZE).await?;
+            let Some(last) = page.last() else {
+                return Ok(count);
+            };
+            after = Some(last.id);
+            count += page
+                .iter()
+                .filter(|subscription| !subscription.lifecycle.is_admitted)
+                .filter_map(|subscription| subscription.carry.as_ref())
+                .filter(|carry| !listed.contains(&carry.account))
+                .count() as u64;
+        }
     }
 
     fn secret(&self) -> Result<BucketSecret> {

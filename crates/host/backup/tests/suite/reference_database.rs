@@ -6,21 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::{
-    CopyReport, FILE_PART_BYTES, HostBucket, LedgerScope, MigrationReport, ReferenceDatabase,
-    ReferenceError, Restore, RestoreError, RestoreProgress, parse_segment,
+    Comparison, CopyReport, FILE_PART_BYTES, HostBucket, LedgerScope, MigrationReport,
+    ReferenceDatabase, ReferenceError, Restore, RestoreError, RestoreProgress, parse_segment,
 };
 use futures::TryStreamExt;
 use minca_hosting::constants::PASSES;
 use minca_hosting::pass::pass_key;
 use minca_hosting::policy::Policy;
-use minca_hosting::subscription::SubscriptionId;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use minca_record::files::{CHUNK_SIZE, ChunkList};
 use object_store::memory::InMemory;
 use object_store::{ObjectStore, ObjectStoreExt};
 use rusqlite::Connection;
 use serde_json::{Value, json};
-use store::Store;
+use store::{Holder, Store};
 use tempfile::TempDir;
 use testkit::accounts::{DAY, NOW, Record, carry_invite, did, dummy_id, key, space};
 use testkit::flaky_bucket::FlakyBucket;
@@ -178,6 +178,7 @@ fn note(record_key: &str, seq: u64, file: Option<&ChunkList>) -> Vec<u8> {
     if let Some(list) = file {
         version["files"] = json!([{ "hash": list.id().to_string(), "size": list.size() }]);
     }
+    version["id"] = json!(ContentId::of(version.to_string().as_bytes()).to_string());
     version.to_string().into_bytes()
 }
 
@@ -232,7 +233,7 @@ async fn a_database_alone_is_imported_with_its_log_and_stays_unchanged() {
     let bucket = open(&objects);
     let (copy, migration) = fixture.import(folder.path(), &bucket).await.unwrap();
     let expected = CopyReport {
-        was_converted: false,
+        comparison: None,
         versions: 9,
         damaged_versions: 1,
         files: 3,
@@ -274,12 +275,92 @@ async fn a_late_bucket_is_completed_before_or_after_its_conversion() {
             fixture.restore(&bucket).migrate().await.unwrap();
         }
         let (copy, _) = fixture.import(folder.path(), &bucket).await.unwrap();
-        assert_eq!((copy.was_converted, copy.files), (was_converted, 1));
+        assert_eq!((copy.comparison.is_some(), copy.files), (was_converted, 1));
         let (copy, migration) = fixture.import(folder.path(), &bucket).await.unwrap();
-        assert_eq!((copy.was_converted, copy.files, migration), (true, 0, None));
+        assert_eq!(
+            (copy.comparison.is_some(), copy.files, migration),
+            (true, 0, None)
+        );
 
         assert_converted(&objects).await;
         assert_has_file(&objects, &list, &content).await;
+    }
+}
+
+#[tokio::test]
+async fn a_converted_bucket_is_incomplete_if_the_folder_has_anything_later() {
+    let fixture = Fixture::new().await;
+    fixture.put_version(public(), &note("edited", 1, None));
+    let bucket = open(&Arc::new(InMemory::new()));
+    let import = async || {
+        let folder = fixture.copy_folder();
+        let (copy, _) = fixture.import(folder.path(), &bucket).await.unwrap();
+        copy.comparison
+    };
+    assert_eq!(import().await, None);
+    let mut expected = Comparison::default();
+    assert_eq!(import().await, Some(expected));
+
+    // What a compaction drops, and what a late bucket never had.
+    let payer = account("subscription");
+    fixture.put_version(public(), &note("edited", 0, None));
+    fixture.put("host-wallet", "spent:card:cs_early", payer.to_string());
+    expected.unlisted_payments = 1;
+    assert_eq!(import().await, Some(expected));
+    assert!(!expected.is_incomplete());
+
+    // The private space had a pass, but no data.
+    fixture.put_version(public(), &note("edited", 2, None));
+    fixture.put_version(space("private").id(), &note("new", 0, None));
+    expected.versions = 2;
+    expected.spaces = 2;
+    assert_eq!(import().await, Some(expected));
+    assert!(expected.is_incomplete());
+
+    for name in ["account", "other"] {
+        let id = account(name).to_string();
+        let document = json!({ "id": id, "paidUntil": NOW + 2 * DAY, "since": NOW });
+        fixture.put("host", &format!("subscription:{id}"), document.to_string());
+    }
+    fixture.put_fund(payer, 900, NOW);
+    expected.subscriptions = 2;
+    expected.balances = 1;
+    expected.payments = 1;
+    expected.unlisted_payments = 0;
+    assert_eq!(import().await, Some(expected));
+
+    let folder = fixture.copy_folder();
+    fixture
+        .connection
+        .execute("DELETE FROM entries", ())
+        .unwrap();
+    let empty = fixture.import(fixture.copy_folder().path(), &bucket).await;
+    assert!(matches!(
+        empty,
+        Err(RestoreError::Reference(ReferenceError::NoHostData))
+    ));
+
+    // A host that has run before the import has nothing of the folder.
+    let used = open(&Arc::new(InMemory::new()));
+    let own = Subscription::new(SubscriptionId::Space(dummy_id(4)), NOW);
+    used.put_subscription(&own, &secret()).await.unwrap();
+    let (copy, _) = fixture.import(folder.path(), &used).await.unwrap();
+    let found = copy.comparison.unwrap();
+    assert_eq!((found.spaces, found.subscriptions), (3, 3));
+}
+
+#[tokio::test]
+async fn imported_accounts_that_a_private_host_excludes_are_counted() {
+    let fixture = Fixture::new().await;
+    let bucket = open(&Arc::new(InMemory::new()));
+    let folder = fixture.copy_folder();
+    fixture.import(folder.path(), &bucket).await.unwrap();
+    let mut restore = fixture.restore(&bucket);
+    restore.recover(Holder([1; _])).await.unwrap();
+
+    for (listed, expected) in [(None, 0), (Some("other"), 1), (Some("account"), 0)] {
+        restore.policy.allowlist = listed.map(|name| [did(name)].into());
+        assert_eq!(restore.count_unadmitted().await.unwrap(), expected);
     }
 }
 
@@ -307,7 +388,8 @@ async fn a_wrong_file_is_refused_with_the_cause_and_nothing_is_written() {
     assert!(matches!(error, ReferenceError::NotADatabase), "{error}");
     std::fs::remove_file(&file).unwrap();
     let error = refusal(&fixture, folder.path()).await;
-    assert!(matches!(error, ReferenceError::Io(_)), "{error}");
+    let path = file.to_str().unwrap();
+    assert!(error.to_string().contains(path), "{error}");
 
     let payer = account("subscription");
     fixture.put_fund(payer, 1, NOW - DAY - 1);

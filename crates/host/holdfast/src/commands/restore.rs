@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
-use backup::{CopyReport, FailedObjects, MigrationReport, RestoreProgress, RestoreStatus};
+use backup::{
+    Comparison, CopyReport, FailedObjects, MigrationReport, RestoreProgress, RestoreStatus,
+};
 use clap::Args;
 use terminal::escape_control;
 
@@ -96,6 +98,13 @@ async fn restore(args: &RestoreArgs, config: &Config, progress: &RestoreProgress
     if let Some(migration) = &restored.migration {
         print_migration(migration, config)?;
         print_next_steps(migration, from.is_some())?;
+    }
+    if restored.unadmitted > 0 {
+        print_line(format!(
+            "Warning: this host is private, and will take {} offline. Before you start it, list \
+             the accounts of the old host's `--allow` in `hosting.accounts`.",
+            plural(restored.unadmitted, "subscription")
+        ))?;
     }
 
     print_line(format!(
@@ -218,10 +227,12 @@ fn print_failed(failed: &FailedObjects) -> Result<()> {
 
 fn print_copy(copy: &CopyReport) -> Result<()> {
     let files = plural(copy.files, "file");
-    if copy.was_converted {
-        return print_line(format!(
-            "The bucket was converted before, so only the files that it lacked were copied: {files}."
-        ));
+    if let Some(comparison) = &copy.comparison {
+        print_line(format!(
+            "Holdfast has used this bucket before, so only the files that it lacked were copied: \
+             {files}."
+        ))?;
+        return print_comparison(comparison);
     }
 
     let versions = plural(copy.versions, "version");
@@ -236,6 +247,41 @@ fn print_copy(copy: &CopyReport) -> Result<()> {
             "Skipped {spaces} that no subscription or pass names."
         ))?;
     }
+    Ok(())
+}
+
+/// Says what was left in host.sqlite, and fails if the host lacks data or money.
+fn print_comparison(found: &Comparison) -> Result<()> {
+    print_line("Reminder addresses were neither compared nor imported.")?;
+    if found.deleted_subscriptions + found.deleted_spaces > 0 {
+        print_line(format!(
+            "Warning: did not import {} and {} that this host has deleted. If that was in a \
+             rehearsal, keep the folder, and import it into a new database and bucket.",
+            plural(found.deleted_subscriptions, "subscription"),
+            plural(found.deleted_spaces, "space"),
+        ))?;
+    }
+    if found.unlisted_payments > 0 {
+        print_line(format!(
+            "The imported balances contain {} that only host.sqlite lists. `holdfast admin \
+             reconcile` shows them as uncertain: do not credit them again.",
+            plural(found.unlisted_payments, "payment"),
+        ))?;
+    }
+
+    ensure!(
+        !found.is_incomplete(),
+        "the import is incomplete, so keep the old host's folder. The bucket lacks {} in {}, {}, \
+         {} and {} of host.sqlite. After a rehearsal or an early start, import again into a new \
+         database and an empty bucket or prefix, or an unconverted copy of the old host's bucket. \
+         If devices have used this host, that would lose their later writes and payments: keep \
+         this host instead, which now has the copied files",
+        plural(found.versions, "version"),
+        plural(found.spaces, "space"),
+        plural(found.subscriptions, "subscription"),
+        plural(found.balances, "balance"),
+        plural(found.payments, "counted payment"),
+    );
     Ok(())
 }
 

@@ -85,6 +85,18 @@ pub enum HostKeyError {
         /// The key file.
         path: PathBuf,
     },
+    /// The database or the bucket belongs to another key than that of the host to take over.
+    #[error(
+        "Holdfast has already used the {storage} with another host key than {}: migrate into a new \
+         database, and into the old host's bucket or an empty bucket or prefix, as described in \
+         docs/operations/migration.md", adopted.display()
+    )]
+    UsedStorage {
+        /// The old host's key file.
+        adopted: PathBuf,
+        /// `database` or `bucket`.
+        storage: &'static str,
+    },
     /// Other users could read or replace the key.
     #[error(
         "the host key file {} has mode {mode:04o}, which gives other users access: run `chmod 600` on \
@@ -161,24 +173,27 @@ pub fn open(path: &Path, existing: &ExistingData) -> Result<Option<SigningKey>, 
     }
 }
 
-/// Copies the key file `source` to `path`, unless that is the same key. Replaces no key.
+/// Copies the key file `source` to `path`, unless that is the same key. Replaces no key. `storage`
+/// names where `existing` is recorded.
 pub(crate) fn adopt(
     source: &Path,
     path: &Path,
     existing: &ExistingData,
+    storage: &'static str,
 ) -> Result<(), HostKeyError> {
-    let conflict = || HostKeyError::Conflict {
-        adopted: source.to_owned(),
-        path: path.to_owned(),
-    };
     let seed = read(source)?.ok_or_else(|| HostKeyError::MissingOldKey {
         path: source.to_owned(),
     })?;
-    check_did(source, &derive::identity_key(&seed), existing).map_err(|_| conflict())?;
+    let adopted = source.to_owned();
+    let is_used = check_did(source, &derive::identity_key(&seed), existing).is_err();
 
     match read(path)? {
-        Some(own) if own == seed => Ok(()),
-        Some(_) => Err(conflict()),
+        Some(own) if own != seed => Err(HostKeyError::Conflict {
+            adopted,
+            path: path.to_owned(),
+        }),
+        _ if is_used => Err(HostKeyError::UsedStorage { adopted, storage }),
+        Some(_) => Ok(()),
         None => {
             write(path, &seed)?;
             hide_file_from_git(path);

@@ -163,6 +163,15 @@ impl Ownership {
         }
     }
 
+    /// Names the side from which [`Ownership::existing_data`] has the host's DID.
+    pub(super) fn did_source(&self) -> &'static str {
+        if self.did.is_some() {
+            "database"
+        } else {
+            "bucket"
+        }
+    }
+
     /// Whether the bucket is a reference host's, and has not been converted completely.
     pub fn needs_migration(&self) -> bool {
         self.needs_migration

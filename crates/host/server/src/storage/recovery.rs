@@ -81,9 +81,15 @@ async fn restore_into(
             }
         },
     };
+    let unadmitted = if migration.is_some() || copy.is_some() {
+        restore.count_unadmitted().await?
+    } else {
+        0
+    };
     Ok(RestoreSummary {
         migration,
         copy,
+        unadmitted,
         ..restored
     })
 }
@@ -103,7 +109,12 @@ async fn open_reference(
     }
     let found = Ownership::read(Some(database), Some(bucket)).await?;
     let old_key = folder.join(REFERENCE_KEY_FILE);
-    host_key::adopt(&old_key, &key_file, &found.existing_data())?;
+    host_key::adopt(
+        &old_key,
+        &key_file,
+        &found.existing_data(),
+        found.did_source(),
+    )?;
     Ok(reference)
 }
 

@@ -14,8 +14,9 @@ use minca_record::content_id::ContentId;
 use minca_record::files::FileId;
 use minca_record::json;
 use minca_record::segment::SegmentWriter;
-use store::SegmentKey;
+use store::{SegmentKey, Store};
 
+use super::comparison::Comparison;
 use super::database::{ReferenceDatabase, ReferenceError};
 use super::{
     CONCURRENT_REQUESTS, CONVERTING, COPYING, FIRST_REVISION, Migration, ReferenceBilling,
@@ -38,8 +39,8 @@ const CONCURRENT_FILES: usize = 8;
 /// What was copied from the reference host's database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CopyReport {
-    /// Whether the bucket was converted before, so that only files were added.
-    pub was_converted: bool,
+    /// What else the bucket lacks, if Holdfast had used it before, so that only files were added.
+    pub comparison: Option<Comparison>,
     /// Versions copied.
     pub versions: u64,
     /// Versions that are not JSON. The reference host could not serve them either.
@@ -53,7 +54,7 @@ pub struct CopyReport {
 
 /// A kind of document that the reference host keeps both in its database and in its bucket.
 #[derive(Clone, Copy)]
-enum Document {
+pub(super) enum Document {
     Subscription,
     Fund,
     SpentPayment,
@@ -79,25 +80,28 @@ impl Document {
     }
 
     /// Returns the id and the content of each document.
-    fn read(self, database: &ReferenceDatabase) -> BoxStream<'_, Result<(String, Vec<u8>)>> {
+    pub(super) fn read(
+        self,
+        database: &ReferenceDatabase,
+    ) -> BoxStream<'_, Result<(String, Vec<u8>)>> {
         let (store, prefix, _) = self.location();
         let entries = database.entries(store.to_owned(), prefix, "");
         entries.err_into().boxed()
     }
 
-    fn name(self, id: &str) -> String {
+    pub(super) fn name(self, id: &str) -> String {
         match self {
             Document::SpentPayment => id.to_owned(),
             _ => format!("{}{DOCUMENT_SUFFIX}", escape(id)),
         }
     }
 
-    fn key(self, id: &str) -> String {
+    pub(super) fn key(self, id: &str) -> String {
         let (_, _, folder) = self.location();
         format!("{folder}/{}", self.name(id))
     }
 
-    fn invalid(self, id: &str) -> ReferenceError {
+    pub(super) fn invalid(self, id: &str) -> ReferenceError {
         let (_, prefix, _) = self.location();
         ReferenceError::InvalidEntry(format!("{prefix}{id}"))
     }
@@ -106,6 +110,7 @@ impl Document {
 /// One copy of a database into a bucket.
 pub(in crate::restore) struct DatabaseCopy<'a> {
     pub(in crate::restore) database: &'a ReferenceDatabase,
+    pub(in crate::restore) store: &'a Store,
     pub(in crate::restore) bucket: &'a HostBucket,
     pub(in crate::restore) secret: &'a BucketSecret,
     /// The current time, in Unix seconds.
@@ -230,10 +235,10 @@ impl DatabaseCopy<'_> {
         Ok(())
     }
 
-    /// Copies the files that the spaces of a converted bucket lack.
+    /// Copies the files that the spaces of a converted bucket lack, and counts what else it lacks.
     async fn add_files(&self) -> Result<CopyReport> {
         let mut report = CopyReport {
-            was_converted: true,
+            comparison: Some(Box::pin(self.compare()).await?),
             ..CopyReport::default()
         };
         // A space whose subscription the bucket lacked is hosted again when a device asks for it.

@@ -6,7 +6,7 @@
 
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream};
@@ -47,8 +47,11 @@ const SPACE_COUNT: &str = "SELECT count(*) FROM stores s
 /// Why the reference host's database cannot be imported.
 #[derive(Debug, thiserror::Error)]
 pub enum ReferenceError {
-    /// The file cannot be opened.
-    #[error("cannot open host.sqlite or its write-ahead log in the reference host's folder: {0}")]
+    /// The database or its write-ahead log cannot be opened.
+    #[error("cannot open {path}: {1}", path = .0.display())]
+    Open(PathBuf, io::Error),
+    /// A read was aborted.
+    #[error("cannot read host.sqlite: {0}")]
     Io(#[from] io::Error),
     /// Another process has the database open.
     #[error("host.sqlite is in use: stop the reference host")]
@@ -99,14 +102,17 @@ impl ReferenceDatabase {
     pub async fn open(folder: &Path) -> Result<ReferenceDatabase> {
         let path = folder.join(DATABASE_FILE);
         // Each connection to a database with a write-ahead log holds a shared lock on it.
-        let lock = fcntl_getlk(File::open(&path)?, &Flock::from(FlockType::WriteLock));
+        let file = File::open(&path).map_err(|error| ReferenceError::Open(path.clone(), error))?;
+        let lock = fcntl_getlk(file, &Flock::from(FlockType::WriteLock));
         if lock.is_ok_and(|lock| lock.is_some()) {
             return Err(ReferenceError::InUse);
         }
 
-        let has_log = match File::open(folder.join(format!("{DATABASE_FILE}-wal"))) {
+        let log = folder.join(format!("{DATABASE_FILE}-wal"));
+        let has_log = match File::open(&log).and_then(|file| file.metadata()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
-            log => log?.metadata()?.len() > 0,
+            Err(error) => return Err(ReferenceError::Open(log, error)),
+            Ok(metadata) => metadata.len() > 0,
         };
         // An exclusive connection without locks indexes the log in memory, so it needs no writable
         // folder. An immutable one ignores the log, and so creates none.

@@ -7,7 +7,9 @@
 //!
 //! The reference host's bucket is optional, and one that was added late is incomplete. `database`
 //! reads that host's own database, and `copy` completes the bucket from it before the conversion.
+//! After the conversion, `comparison` finds what the bucket lacks.
 
+mod comparison;
 mod copy;
 mod database;
 
@@ -35,6 +37,7 @@ use crate::records::{Backup, escape, parse_document_id, random};
 use crate::segments::{SegmentBudget, parse_segment};
 use crate::strays::is_left_by_system;
 
+pub use comparison::Comparison;
 pub use copy::CopyReport;
 pub(super) use copy::DatabaseCopy;
 pub use database::{ReferenceDatabase, ReferenceError};
