@@ -208,11 +208,15 @@ impl Payments<'_> {
             // space it does not, because several people may pay for one space.
             let is_replaced = matches!(id, SubscriptionId::Account(_)) && Some(position) < newest;
             let is_own_pause = lifecycle.paused_renewals.contains(&renewal.id);
+            let waits_until = subscription.cancellation_waits_until(renewal, clocks);
+            let must_cancel = subscription.must_cancel(renewal) && waits_until.is_none();
             let is_paused = subscription.must_pause(renewal)
+                // Nothing is charged while a cancellation waits, even if its review is late.
+                || waits_until.is_some_and(|until| renewal.next_at <= until + CLOCK_MARGIN_SECONDS)
                 || closing.date().is_some()
                 || (is_own_pause && !policy.is_closing_known());
 
-            if is_replaced || subscription.must_cancel(renewal) || closing.has_passed(clocks) {
+            if is_replaced || must_cancel || closing.has_passed(clocks) {
                 self.cancel_renewal(id, &renewal.id).await?;
             } else if (is_paused && !renewal.is_paused) || (!is_paused && is_own_pause) {
                 // Record that the host is pausing this monthly payment before asking the provider

@@ -239,6 +239,11 @@ impl Reviewer<'_> {
         let closes_at = closes_at.filter(|_| !policy.closing.has_passed(clocks));
         deadlines.extend(closes_at.map(|date| poll(date.saturating_add(1), clocks)));
 
+        for renewal in &subscription.lifecycle.renewals {
+            let waits_until = subscription.cancellation_waits_until(renewal, clocks);
+            deadlines.extend(waits_until.map(|until| poll(until, clocks)));
+        }
+
         let mut idle_at = None;
         if policy.free_tier_for(&id).is_some() {
             let stored = store.idle_deadline(&id).await?;

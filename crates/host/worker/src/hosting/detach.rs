@@ -30,7 +30,7 @@ pub(super) async fn detach_closed(
                 .is_some_and(|carry| carry.space == *carry_space && carry.account == account)
                 && closed_at >= subscription.lifecycle.resumed_at;
             let replaces = Some(subscription.revision);
-            if !is_closed || !subscription.leave(&hosting.policy(), hosting.now()) {
+            if !is_closed || !subscription.close(&hosting.policy(), hosting.now()) {
                 break;
             }
             let change = SubscriptionChange::new(&subscription, replaces);

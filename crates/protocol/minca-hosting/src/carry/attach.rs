@@ -157,6 +157,7 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
         subscription.lifecycle.resumed_at,
     ) = (None, 0);
     subscription.lifecycle.withdrawn_at = None;
+    subscription.lifecycle.is_withdrawal_implied = false;
     // The checks above have passed, so nothing stops the service.
     subscription.lifecycle.stopped = None;
     subscription.lifecycle.is_return_requested = false;

@@ -40,6 +40,9 @@ const RECENT_PAYMENT_SECONDS: u64 = 14 * DAY;
 /// carry space, was deleted for that reason. Otherwise the account left the pass's space.
 const CLOSING_SECONDS: u64 = DAY;
 
+/// How long a monthly payment outlasts a closed carry space.
+const CANCELLATION_DELAY_SECONDS: u64 = DAY;
+
 /// The host's decisions about a subscription's service. They are backed up with it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -50,6 +53,9 @@ pub struct Lifecycle {
     /// carry space since. Earlier monthly payments end, even if a payment resumes the service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub withdrawn_at: Option<u64>,
+    /// Whether `withdrawn_at` follows only from a closed carry space.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_withdrawal_implied: bool,
     /// Why and when the host stopped the service, unless it has resumed since.
     pub stopped: Option<Ending>,
     /// When a payment last resumed the service, or 0.
@@ -354,15 +360,25 @@ impl Subscription {
         self.update_service(policy, Clocks::at(now));
         (self.lifecycle.left_at, self.lifecycle.is_return_requested) = (Some(now), false);
         self.lifecycle.withdrawn_at = Some(now);
+        self.lifecycle.is_withdrawal_implied = false;
         self.lifecycle.remember_deleted_passes(now);
         self.revision += 1;
         true
     }
 
+    /// Like [`Subscription::leave`], for an account that has only closed its carry space. Apps also
+    /// do that by themselves during a recovery, and then attach another.
+    pub fn close(&mut self, policy: &Policy, now: u64) -> bool {
+        let has_left = self.leave(policy, now);
+        self.lifecycle.is_withdrawal_implied |= has_left;
+        has_left
+    }
+
     /// Ends the monthly payments of an account that asks to leave, but has no service to end.
     /// Returns whether that changed anything. The host may not have heard of a payment yet.
     pub fn withdraw_renewals(&mut self, policy: &Policy, now: u64) -> bool {
-        if policy.is_free || self.lifecycle.withdrawn_at >= Some(now) {
+        let was_implied = std::mem::take(&mut self.lifecycle.is_withdrawal_implied);
+        if !was_implied && (policy.is_free || self.lifecycle.withdrawn_at >= Some(now)) {
             return false;
         }
         self.lifecycle.withdrawn_at = Some(now);
@@ -449,6 +465,19 @@ impl Subscription {
             || started_at < self.lifecycle.withdrawn_at
             || started_at < self.data_deleted_at()
             || self.lifecycle.is_cancellation_requested(renewal)
+    }
+
+    /// Until when the cancellation of `renewal` waits for the account to attach again, if it follows
+    /// only from a closed carry space and that time has not passed.
+    pub fn cancellation_waits_until(&self, renewal: &Renewal, clocks: Clocks) -> Option<u64> {
+        let lifecycle = &self.lifecycle;
+        let until = (lifecycle.withdrawn_at?).saturating_add(CANCELLATION_DELAY_SECONDS);
+        let is_waiting = lifecycle.is_withdrawal_implied
+            && clocks.passed() < until
+            && self.must_cancel(renewal)
+            && self.data_deleted_at().is_none()
+            && !lifecycle.is_cancellation_requested(renewal);
+        is_waiting.then_some(until)
     }
 
     /// Whether a payment would keep or restore the service. No other subscription is asked for one.

@@ -8,8 +8,10 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
+use store::{SubscriptionChange, WriteOutcome};
 
 use super::model::setting;
+use super::money::monthly_customer;
 use super::sign_ups::set_closed;
 use super::user::User;
 use super::world::{DAY, HOUR, MB, World, day, free_tier, now, priced};
@@ -134,6 +136,57 @@ async fn support_sees_both_subscriptions_and_their_size_once() {
         let details = world.admin("GET", &path, Value::Null).await.to_string();
         assert!(details.contains(&format!("also attached to {}", other.id())));
     }
+}
+
+/// Records that the app has closed its carry space, as the worker does.
+async fn close_carry_space(world: &mut World, user: &User) {
+    let store = world.store();
+    let mut subscription = store.subscription(&user.id()).await.unwrap().unwrap();
+    let replaces = Some(subscription.revision);
+    assert!(subscription.close(&world.policy, now()));
+    let change = SubscriptionChange::new(&subscription, replaces);
+    assert!(store.write_subscription(&change).await.unwrap() == WriteOutcome::Written);
+    world.run_jobs().await;
+}
+
+#[tokio::test]
+async fn a_closed_carry_space_cancels_the_monthly_payment_only_if_the_account_stays_away() {
+    for (closed_on, returns) in [(0, true), (0, false), (29, true), (29, false)] {
+        let (mut world, user, checkout) = monthly_customer().await;
+        world.advance(closed_on * DAY + HOUR).await;
+        close_carry_space(&mut world, &user).await;
+        assert!(world.stripe.is_renewing(&checkout));
+        // The next charge is due on day 30.
+        assert_eq!(world.stripe.is_paused(&checkout), closed_on == 29);
+
+        world.advance(HOUR).await;
+        if returns {
+            let reopened = User {
+                subscription: user.subscription.clone(),
+                ..User::with_subscription(1, 2)
+            };
+            assert_eq!(reopened.attach(&world).await, 200);
+        }
+        for _ in 0..2 {
+            world.run_jobs().await;
+            assert!(world.stripe.is_renewing(&checkout));
+            world.advance(13 * HOUR).await;
+        }
+        world.run_jobs().await;
+        assert_eq!(world.stripe.is_renewing(&checkout), returns);
+        assert_eq!(user.status(&world).await["renews"], returns);
+        assert!(!returns || !world.stripe.is_paused(&checkout));
+    }
+}
+
+#[tokio::test]
+async fn a_detach_after_a_close_cancels_the_monthly_payment_at_once() {
+    let (mut world, user, checkout) = monthly_customer().await;
+    close_carry_space(&mut world, &user).await;
+    assert!(world.stripe.is_renewing(&checkout));
+    user.leave(&world).await;
+    world.run_jobs().await;
+    assert!(!world.stripe.is_renewing(&checkout));
 }
 
 /// Checks the rule on the stored subscriptions of one carry space, which has a megabyte.
