@@ -32,6 +32,11 @@ impl Handler {
             self.service.ensure_verified().await?;
         }
         status.at = (service.clock)();
+        if let Some(found) = &found {
+            for member in service.ledgers().other_members(found).await? {
+                status.add_member(&member, now);
+            }
+        }
 
         status.taken_down = match id {
             SubscriptionId::Space(space) => {

@@ -53,7 +53,10 @@ impl Cashier {
                  before, and pays for the time that this data was offline.",
                 (spaces.len() as u64).counted("space")
             )),
-            None if request.is_monthly => second_renewal_note(payer, request)?,
+            None if request.is_monthly => {
+                let others = self.service.ledgers().other_members(payer).await?;
+                second_renewal_note(payer, &others, request)?
+            }
             None => None,
         };
         let is_owing = payer.ledger.balance().amount(now) < Money::ZERO
@@ -94,16 +97,21 @@ fn join_within_limit(parts: impl Iterator<Item = String>) -> Option<String> {
     (!kept.is_empty()).then(|| kept.join(" "))
 }
 
-/// Returns the note that the checkout page for a new monthly payment shows if `subscription`
-/// already has a monthly payment.
+/// Returns the note that the checkout page for a new monthly payment shows if `subscription`,
+/// or one of the `others` in its pool, already has a monthly payment.
 ///
 /// # Errors
 /// 409 if the account already pays this amount every month.
 fn second_renewal_note(
     subscription: &Subscription,
+    others: &[Subscription],
     request: PayRequest,
 ) -> Result<Option<String>, ApiError> {
-    let renewals = &subscription.lifecycle.renewals;
+    let members = others.iter().chain([subscription]);
+    let mut renewals: Vec<_> = members
+        .flat_map(|member| &member.lifecycle.renewals)
+        .collect();
+    renewals.sort_by_key(|renewal| renewal.started_at);
     let confirmed = renewals.iter().rfind(|renewal| renewal.is_confirmed());
     let Some(renewal) = confirmed.or(renewals.last()) else {
         return Ok(None);

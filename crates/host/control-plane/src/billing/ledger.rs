@@ -259,6 +259,20 @@ impl Ledgers<'_> {
         Ok(())
     }
 
+    /// Returns the other members in service of the subscription's pool, if it is in service itself.
+    pub(crate) async fn other_members(
+        &self,
+        subscription: &Subscription,
+    ) -> Result<Vec<Subscription>, StoreError> {
+        let is_pooled = subscription.lifecycle.pool.is_some() && subscription.is_served();
+        let Some(carry) = subscription.carry.as_ref().filter(|_| is_pooled) else {
+            return Ok(Vec::new());
+        };
+        let mut members = self.store.subscriptions_for(&carry.space).await?;
+        members.retain(|other| other.id != subscription.id && other.is_served());
+        Ok(members)
+    }
+
     /// Stops charging the balance of a subscription that no longer exists.
     pub(super) async fn stop_charges(
         &self,

@@ -242,6 +242,20 @@ impl Payments<'_> {
                     .await?;
             }
         }
+
+        // The newest one also replaces the older ones of the other members of its pool.
+        if let Some(newest) = newest.map(|position| &lifecycle.renewals[position])
+            && !subscription.must_cancel(newest)
+            && !subscription.must_pause(newest)
+        {
+            for member in self.ledgers.other_members(subscription).await? {
+                for renewal in &member.lifecycle.renewals {
+                    if (renewal.started_at, member.id) < (newest.started_at, *id) {
+                        self.cancel_renewal(&member.id, &renewal.id).await?;
+                    }
+                }
+            }
+        }
         Ok(())
     }
 

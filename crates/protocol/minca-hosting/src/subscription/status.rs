@@ -437,6 +437,20 @@ impl Status {
         status
     }
 
+    /// Adds the balance and the monthly payment of another `member` in service of the same pool.
+    pub fn add_member(&mut self, member: &Subscription, now: u64) {
+        let is_open = self.closes_at.is_none();
+        self.renews |= is_open && member.lifecycle.renews();
+        let balance = member.ledger.balance();
+        if let Some(fund) = &mut self.fund {
+            fund.balance = fund.balance.saturating_add(balance.amount(now).micros());
+            // Only the member whose turn it is has a rate.
+            if is_open && balance.state(now) != crate::billing::State::Lapsed {
+                fund.daily = fund.daily.max(balance.daily_rate().micros().unsigned_abs());
+            }
+        }
+    }
+
     /// Adds the subscription's limits. Apps read neither `allowances` nor `ceiling`, so while
     /// something does not fit, `bytes` is at least `quota`.
     pub fn set_limits(&mut self, report: LimitsReport) {

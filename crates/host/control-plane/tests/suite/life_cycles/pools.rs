@@ -138,6 +138,34 @@ async fn support_sees_both_subscriptions_and_their_size_once() {
     }
 }
 
+#[tokio::test]
+async fn a_pool_reports_one_balance_and_keeps_only_its_newest_monthly_payment() {
+    let (mut world, first, mut older) = monthly_customer().await;
+    let second = first.with_new_key(1);
+    world.advance(1).await;
+    assert_eq!(second.attach(&world).await, 200);
+
+    let mut paid = 5;
+    for (payer, dollars) in [(&second, 9), (&first, 7)] {
+        let own = first.status(&world).await;
+        for user in [&first, &second] {
+            let status = user.status(&world).await;
+            let balance = status["balance"].as_u64().unwrap();
+            assert!(balance.abs_diff(paid * 1_000_000) < 10_000, "{status}");
+            assert!(status["renews"] == true && status["daily"] == own["daily"]);
+        }
+
+        world.advance(1).await;
+        let newer = payer.pay_monthly(&world, dollars).await;
+        world.run_jobs().await;
+        assert!(world.stripe.is_renewing(&newer) && !world.stripe.is_renewing(&older));
+        for user in [&first, &second] {
+            assert_eq!(user.checkout(&world, dollars, true).await, Err(409));
+        }
+        (older, paid) = (newer, paid + dollars);
+    }
+}
+
 /// Records that the app has closed its carry space, as the worker does.
 async fn close_carry_space(world: &mut World, user: &User) {
     let store = world.store();
