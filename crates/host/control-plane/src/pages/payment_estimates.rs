@@ -20,7 +20,8 @@ pub(super) struct Details {
     pub(super) balance: String,
     /// The size that is charged for after a payment, and its cost for 30 days.
     pub(super) usage: Option<(String, String)>,
-    /// How long each amount lasts. Empty if the subscription's size costs nothing.
+    /// How long each amount lasts. Empty if the subscription's size costs nothing, even after an
+    /// announced rise.
     pub(super) estimates: Vec<String>,
     /// The link to an account's page without these details.
     pub(super) shareable_url: Option<String>,
@@ -43,8 +44,14 @@ impl Pages {
         let terms = forecasts.iter().find_map(|forecast| *forecast);
         let terms = terms.map(|forecast| forecast.terms);
 
+        let rise = service.policy().price_changes.announced;
+        let coming_cost = terms.zip(rise).and_then(|(terms, rise)| {
+            let rate = rise.price.monthly_rate(&subscription.id, terms.bytes);
+            (rate > terms.monthly_rate).then_some((rate, rise.at))
+        });
+
         let mut estimates = Vec::new();
-        if terms.is_none_or(|terms| terms.monthly_rate > Money::ZERO) {
+        if coming_cost.is_some() || terms.is_none_or(|terms| terms.monthly_rate > Money::ZERO) {
             let mut previous_date = None;
             for (amount, forecast) in amounts.iter().zip(forecasts) {
                 // The paid-until date is capped. Stop once a larger amount gives the same date.
@@ -67,7 +74,12 @@ impl Pages {
         let balance = subscription.ledger.balance().amount(now);
         Ok(Details {
             balance: balance.micros().dollars(2),
-            usage: terms.map(|terms| (terms.bytes.size(), describe_rate(terms.monthly_rate))),
+            usage: terms.map(|terms| {
+                (
+                    terms.bytes.size(),
+                    describe_cost(terms.monthly_rate, coming_cost),
+                )
+            }),
             estimates,
             shareable_url,
         })
@@ -98,6 +110,19 @@ fn describe_estimate(amount: Money, forecast: Option<Forecast>, now: u64) -> Str
             forecast.paid_until.long_date()
         ),
         None => format!("${amount} does not cover the debt and the time offline."),
+    }
+}
+
+/// `coming` is the rate after an announced rise, and the time of that rise.
+fn describe_cost(monthly_rate: Money, coming: Option<(Money, u64)>) -> String {
+    let current = describe_rate(monthly_rate);
+    match coming {
+        Some((rate, at)) => format!(
+            "{current}. From {}: {}",
+            at.long_date(),
+            describe_rate(rate)
+        ),
+        None => current,
     }
 }
 

@@ -410,7 +410,7 @@ async fn without_a_free_tier_an_account_is_metered_lapses_and_returns() {
     fixture.pay(id("subscription"), 1).await;
     fixture.subscribe("subscription", &[3 * GB]).await;
     assert_eq!(daily(&fixture).await, 100_000);
-    // A small change is charged from the next day, and a lower price at once.
+    // A small change and a lower price are both charged from the next day.
     fixture.resize(numbered(0), 3 * GB + 3 * GB / 100).await;
     assert_eq!(daily(&fixture).await, 100_000);
     fixture.run_for(1).await;
@@ -418,6 +418,8 @@ async fn without_a_free_tier_an_account_is_metered_lapses_and_returns() {
     let mut halved = policy(None);
     halved.pricing.as_mut().unwrap().per_gb = Money::from_cents(50);
     fixture.restart(halved).await;
+    assert_eq!(daily(&fixture).await, 101_000);
+    fixture.run_for(1).await;
     assert_eq!(daily(&fixture).await, 50_500);
 
     assert_eq!(fixture.sweep().await, 0);
@@ -512,7 +514,7 @@ async fn an_account_whose_writes_do_not_fit_looks_full_in_the_members_that_apps_
 
 #[tokio::test]
 async fn a_suspended_or_excluded_account_is_lapsed_and_keeps_its_carry_space() {
-    let mut fixture = Fixture::start::<12>(policy(Some(TIER)), 0).await;
+    let mut fixture = Fixture::start::<12>(policy(Some(TIER)), 100).await;
     fixture.subscribe("subscription", &[1_000]).await;
     let state = async |fixture: &Fixture| {
         let status = fixture.status("subscription").await;
@@ -537,5 +539,9 @@ async fn a_suspended_or_excluded_account_is_lapsed_and_keeps_its_carry_space() {
             ..policy(Some(TIER))
         })
         .await;
+    // An account that approval excludes keeps its service for the grace period.
+    fixture.run_for(policy(None).grace_seconds / DAY).await;
+    assert_eq!(state(&fixture).await, "active");
+    fixture.run_for(1).await;
     assert_eq!(state(&fixture).await, "lapsed");
 }

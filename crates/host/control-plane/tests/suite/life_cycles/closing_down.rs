@@ -31,7 +31,8 @@ async fn a_closing_host_serves_everyone_for_nothing_and_keeps_its_dates() {
         let monthly = User::sign_up(&mut world, 2, 100, MB).await;
         let left = User::sign_up(&mut world, 3, 100, MB).await;
         let suspended = User::sign_up(&mut world, 4, 100, MB).await;
-        for day in [31, 32, 68, 69] {
+        // With the free tier, the money ends on day 37, and the quota's notice then takes 30 days.
+        for day in [31, 38, 68, 69] {
             skip_to(&mut world, day).await;
         }
         assert!(!world.is_hosted(lapsed.space).await);

@@ -43,6 +43,14 @@ pub(super) async fn skip_to(world: &mut World, day: u64) {
     world.run_jobs().await;
 }
 
+/// Sets the retention clock back by `days`, and keeps it from catching up for as long.
+async fn delay_retention_clock(world: &mut World, days: u64) {
+    let lag = days * DAY;
+    let changes = format!("trusted = trusted - {lag}, period_end = uptime + {lag}");
+    let sql = format!("UPDATE retention_clock SET {changes}");
+    world.execute(&sql).await;
+}
+
 #[tokio::test]
 async fn a_rise_is_mailed_once_after_a_day_and_applies_after_31_days() {
     let mut world = World::start(priced()).await;
@@ -168,6 +176,9 @@ async fn estimates_allow_for_a_rise_and_a_monthly_payer_hears_of_a_shortfall() {
         )),
         "{page}"
     );
+    let rise_date = (START + 31 * DAY).long_date();
+    let cost = format!("Nothing at this size. From {rise_date}: $5.00 for 30 days");
+    assert!(page.contains(&cost), "{page}");
 }
 
 #[tokio::test]
@@ -180,12 +191,10 @@ async fn a_rise_that_is_late_or_withdrawn_ends_nothing_and_keeps_the_date_steady
     assert_eq!(day(paid_until), 34);
 
     // The retention clock falls behind, which postpones the rise.
-    let lag = 12 * DAY;
-    let sql = format!("UPDATE retention_clock SET trusted = trusted - {lag}");
     for today in [30, 32, 33, 36, 41] {
         world.advance(START + today * DAY - now()).await;
         if today == 30 {
-            world.execute(&sql).await;
+            delay_retention_clock(&mut world, 12).await;
         }
         world.run_jobs().await;
         let status = user.status(&world).await;
@@ -357,9 +366,7 @@ async fn nothing_is_quoted_while_granted_time_waits_for_the_retention_clock() {
     user.start(&mut world, 4 * MB).await;
 
     world.advance(32 * DAY).await;
-    let lag = 5 * DAY;
-    let sql = format!("UPDATE retention_clock SET trusted = trusted - {lag}");
-    world.execute(&sql).await;
+    delay_retention_clock(&mut world, 5).await;
     world.run_jobs().await;
     assert!(world.is_hosted(user.space).await);
     assert!(user.status(&world).await["amountDue"].is_null());
