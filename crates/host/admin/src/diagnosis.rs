@@ -118,6 +118,9 @@ impl Admin {
         if let Some(cause) = standing.describe_obstacle(u64::date) {
             findings = merge_findings(findings, &cause);
         }
+        if let Some(text) = self.stale_warning(&subscription.id).await? {
+            findings.insert(0, FindingView::new(Severity::Warning, text));
+        }
 
         if findings.is_empty() {
             let mut text =

@@ -9,7 +9,7 @@ use control_plane::providers::payments::PaymentPurpose;
 use minca_hosting::billing::{Event, LedgerState, Money, Posting, StatementLine, statement};
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
-use store::{DecisionKey, SuspensionTarget};
+use store::{DecisionKey, Purpose, SuspensionTarget};
 use utoipa::{IntoParams, ToSchema};
 
 use super::audit_writer::AuditEvent;
@@ -51,6 +51,9 @@ pub struct StatementView {
     pub accrued: i64,
     /// The entries, newest first.
     pub entries: Vec<LedgerEntryView>,
+    /// Why entries may be missing, if any may.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// A ledger entry and its effect. Amounts are in millionths of a dollar.
@@ -148,6 +151,7 @@ impl Admin {
         before: Option<usize>,
         limit: usize,
     ) -> Result<StatementView, AdminError> {
+        let warning = self.stale_warning(id).await?;
         let entries = self.store.ledger_entries(id).await?;
         if entries.is_empty() {
             self.require_subscription(id).await?;
@@ -168,7 +172,22 @@ impl Admin {
             balance: balance.micros(),
             accrued: (settled - balance).micros(),
             entries: page.take(limit).collect(),
+            warning,
         })
+    }
+
+    /// Says why the subscription `id` and its ledger may be out of date, if they may.
+    pub(super) async fn stale_warning(
+        &self,
+        id: &SubscriptionId,
+    ) -> Result<Option<String>, AdminError> {
+        let doubt = self
+            .store
+            .permit(Purpose::ReportSubscription(*id))
+            .await?
+            .err();
+        Ok(doubt
+            .map(|doubt| format!("Recent payments and changes may be missing, because {doubt}.")))
     }
 
     /// Adds a credit to a subscription's ledger, and backs up the ledger. Adds nothing if the
@@ -186,6 +205,7 @@ impl Admin {
         }
 
         let posting = request.posting()?;
+        self.store.permit(Purpose::Credit(id)).await??;
         let is_new = self.check_payee(&id).await?;
 
         let detail = audit_detail(posting.event.amount(), &request.key, &request.note);

@@ -10,7 +10,7 @@ use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::json::MAX_SAFE_INTEGER;
 use serde::{Deserialize, Serialize};
-use store::{Role, SubscriptionChange, WriteOutcome, limits_report, quota_usage};
+use store::{Purpose, Role, SubscriptionChange, WriteOutcome, limits_report, quota_usage};
 use utoipa::{IntoParams, ToSchema};
 
 use super::Admin;
@@ -452,6 +452,7 @@ impl Admin {
     ) -> Result<Json<SubscriptionView>, AdminError> {
         let service = Arc::clone(self.service()?);
         let id = self.resolve(id).await?;
+        self.store.permit(Purpose::UseSubscription(id)).await??;
         let is_new = matches!(if_missing, IfMissing::Create) && self.check_payee(&id).await?;
         let admin = Arc::clone(&self);
         let changed = self.audited(event.target(id), async move {

@@ -12,7 +12,7 @@ use minca_record::content_id::ContentId;
 
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
-use crate::model::{BACKSTOP_PROGRESS, RecordKey, Shard};
+use crate::model::{BACKSTOP_PROGRESS, RecordKey, RecordKind, Shard};
 use crate::sql::operations::{backup::deferrals, hosting::references};
 use crate::{ClockStatus, Store};
 
@@ -25,11 +25,11 @@ const MAX_BACKLOG_SECONDS: u64 = 60 * 60;
 const IS_RESTORING: &str = "SELECT EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')";
 
 const UNVERIFIED: &str = "this process has not reached the bucket since it started, so its \
-    database may be out of date: repair the bucket, or use another process";
+    database may be out of date: restore its access to the bucket";
 const RESTORING: &str = "a restore is running, so the subscribers, their ledgers and their spaces \
     are not all known yet: try again when it has finished";
-const DEFERRED: &str = "the restore of this data waits for an object that the bucket fails to \
-    read: `holdfast doctor` prints its key";
+const DEFERRED: &str = "the restore of this data waits for an object that is damaged, or that the \
+    bucket fails to read: `holdfast doctor` prints its key";
 
 /// What a caller is about to do.
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +38,8 @@ pub enum Purpose {
     ReportTotals,
     /// Export an account.
     ReportAccount,
+    /// Show a subscription or its ledger without a warning.
+    ReportSubscription(SubscriptionId),
     /// Trust a ledger without merging its backup first.
     ReportBalance,
     /// Say that a subscription has ended or does not exist, without reading its backup.
@@ -46,6 +48,8 @@ pub enum Purpose {
     ChargeLess(SubscriptionId),
     /// Put changed prices and terms in force, or change the closing date.
     ChargeNewPrices,
+    /// Add an operator's credit or deduction, which could repeat an entry that is still missing.
+    Credit(SubscriptionId),
     /// Give a notice, end a service or cancel a monthly payment.
     Notify(SubscriptionId),
     /// Accept a request that changes data, credit a transfer, or maintain the bucket.
@@ -104,6 +108,10 @@ pub enum Doubt {
     /// The subscription, its ledger or its carry space is deferred.
     #[error("{DEFERRED}")]
     DeferredSubscription(SubscriptionId),
+    /// The ledger lacks an entry whose backup is damaged. Only an operator can end this state, so
+    /// it holds back no service, charge or deletion.
+    #[error("{DEFERRED}")]
+    DamagedLedger(SubscriptionId),
     #[error("{DEFERRED}")]
     DeferredSpace(ContentId),
     #[error("a deferred account may reference any space")]
@@ -126,10 +134,12 @@ impl Purpose {
         match self {
             ReportTotals => vec![Unverified, Backstop, DeferredRecords],
             ReportAccount | Delete(Erasure) => vec![Unverified, Restoring, Backstop],
+            ReportSubscription(id) => [vec![Unverified, Backstop], Credit(id).blockers()].concat(),
             ReportBalance => vec![Backstop],
             ReportAbsence => vec![Unverified, RolledBack, Restoring, UnclaimedSpaces],
             ChargeLess(id) => vec![SpacesToRestore, DeferredSubscription(id)],
             ChargeNewPrices => vec![Unverified, RolledBack, Restoring],
+            Credit(id) => vec![DeferredSubscription(id), DamagedLedger(id)],
             Notify(id) => vec![Restoring, DeferredSubscription(id)],
             Change => vec![Unverified],
             // A deferral can last for ever, so the sweep skips only the deferred subscriptions.
@@ -211,6 +221,12 @@ impl Store {
                     let key = RecordKey::subscription(&id).to_string();
                     let sql = deferrals::IS_SUBSCRIPTION_DEFERRED;
                     self.run(op, self.read_one(sql, &[&id, &key])).await?
+                }
+                Doubt::DamagedLedger(id) => {
+                    let ledger = RecordKey::new(RecordKind::LedgerEntry, id);
+                    let (start, end) = (format!("{ledger}/"), format!("{ledger}0"));
+                    let sql = deferrals::HAS_RECORD_BETWEEN;
+                    self.run(op, self.read_one(sql, &[&start, &end])).await?
                 }
                 Doubt::DeferredSpace(space) => self.deferred_space(&space).await?.is_some(),
                 Doubt::DeferredPasses => ask(deferrals::MAY_HIDE_REFERENCES).await?,

@@ -1,7 +1,7 @@
 //! Compares one host record's database row with its backup, and resolves any difference.
 
 use futures::FutureExt;
-use store::{PendingBackup, RecordKey, RecordState, StoreError};
+use store::{FailedObject, PendingBackup, RecordKey, RecordKind, RecordState, StoreError};
 
 use super::Records;
 use super::history::{Backup, BackupSnapshot, ExistingObject, History, UNREADABLE};
@@ -165,6 +165,19 @@ impl<'a, K: Kind> Comparison<'a, K> {
             (Row::Missing, Backup::Deleted(revision)) => Some((self.key.clone(), *revision)),
             _ => None,
         }
+    }
+
+    /// Returns the record's key and its object, if it is a ledger entry that exists only as a
+    /// damaged backup.
+    pub(super) fn damaged_entry(&self) -> Option<(&RecordKey, FailedObject)> {
+        let is_damaged = K::KIND == RecordKind::LedgerEntry
+            && matches!(self.state.row, Row::Missing)
+            && matches!(self.snapshot.backup, Backup::Unreadable(_));
+        is_damaged.then(|| {
+            let key = self.history.object_key();
+            let cause = "this ledger entry is damaged, so the books lack it".to_owned();
+            (&self.key, FailedObject { key, cause })
+        })
     }
 
     /// Whether the bucket has a readable backup.

@@ -3,6 +3,7 @@
 
 use store::{FailedObject, RecordKey, RecordKind};
 
+use super::history::UNREADABLE;
 use super::pass::Selection;
 use super::{RecordMode, RecordPass, Records};
 use crate::error::{BackupError, BucketError};
@@ -48,7 +49,9 @@ impl Records<'_> {
     }
 
     /// Merges the deferred host record `key`, and ends its deferral. A subscription is merged with
-    /// its ledger. A damaged backup ends the deferral too, because no retry can read it.
+    /// its ledger. A damaged backup ends the deferral too, because no retry can read it. Only a
+    /// damaged ledger entry stays deferred, under its own key, until an operator replaces or
+    /// deletes its object.
     ///
     /// # Errors
     /// An object still fails, or the store or the bucket failed. The record then stays deferred.
@@ -70,6 +73,10 @@ impl Records<'_> {
         if let Some(failed) = pass.take_failed_records().pop() {
             self.store.defer_record(key, &failed.object).await?;
             return Err(failed.into_error());
+        }
+
+        if key.kind == RecordKind::LedgerEntry && pass.has_deferred_entry {
+            return Err(UNREADABLE.into());
         }
 
         Ok(self.store.end_record_deferral(key).await?)

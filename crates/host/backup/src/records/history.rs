@@ -344,6 +344,12 @@ impl<'a, K: Kind> History<'a, K> {
         format!("{}/{}/{}", K::PREFIX, self.name, entry.name())
     }
 
+    /// Returns the key of an immutable record's only object, with the bucket's prefix.
+    pub(super) fn object_key(&self) -> String {
+        let key = self.key(HistoryEntry::document(0));
+        self.bucket.objects().path(&key).to_string()
+    }
+
     fn head_key(&self) -> Option<String> {
         K::HEAD_PREFIX.map(|heads| format!("{heads}/{}{DOCUMENT_SUFFIX}", self.name))
     }

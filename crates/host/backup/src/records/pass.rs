@@ -86,6 +86,9 @@ pub struct RecordPass {
     /// The records with a failing object, since the caller last took them.
     #[serde(skip)]
     failed_records: Vec<FailedRecord>,
+    /// Whether this pass has deferred a ledger entry that exists only as a damaged backup.
+    #[serde(skip)]
+    pub(super) has_deferred_entry: bool,
     /// The failing objects since this pass was created or deserialized.
     #[serde(skip)]
     failed_objects: FailedObjects,
@@ -329,6 +332,13 @@ impl RecordPass {
             };
             self.counts[K::KIND as usize].backed_up += u64::from(comparison.has_backup());
             tombstones.extend(comparison.lost_tombstone());
+            if mode != RecordMode::Verify
+                && let Some((key, object)) = comparison.damaged_entry()
+            {
+                // Defer the entry alone, so that its subscription is still charged and can end.
+                records.store.defer_record(key, &object).await?;
+                self.has_deferred_entry = true;
+            }
             match comparison.lost_row() {
                 Some(row) if mode != RecordMode::Verify => {
                     lost.push(row);

@@ -472,9 +472,10 @@ impl SubscriptionService {
         })
     }
 
-    /// Whether the whole database is known to be at least as recent as the bucket. The comparison
-    /// with the bucket is cached for up to [`COMPARISON_TTL`]. The store's rollback detector, which
-    /// every call consults, covers a rollback during that time.
+    /// Asks for the permit to report an absence, and also compares the database with the bucket's
+    /// checkpoints. A permit never reads the bucket, so alone it would miss a rollback that nothing
+    /// has noticed yet. The comparison is cached for up to [`COMPARISON_TTL`], during which the
+    /// permit's rollback detector stands in for it.
     pub(crate) async fn is_database_current(&self) -> Result<bool, StoreError> {
         let mut cached = self.last_comparison.lock().await;
         let is_current = match *cached {

@@ -76,8 +76,8 @@ fn spawn_deferred(runner: &Runner, service: &Arc<SubscriptionService>) {
 
 impl SubscriptionService {
     /// Merges the next page of host records, if a restore has left a backstop to run. Returns
-    /// whether more pages remain. A record whose backup is damaged is logged and passed over, and one
-    /// whose backup fails is deferred.
+    /// whether more pages remain. A record is deferred if its backup fails, or if it is a ledger
+    /// entry that exists only as a damaged backup. Other damaged backups are logged and passed over.
     ///
     /// # Errors
     /// The database or the bucket failed. The next call resumes from the saved cursor.

@@ -167,6 +167,9 @@ impl Sweep<'_> {
     /// Whether every subscription that is backed up in the bucket is readable there and also exists
     /// in the database. If the result is `false`, the sweep must keep the restored spaces that have
     /// no reference in the database, because the missing subscription might reference them.
+    ///
+    /// The sweep already has its permit, which covers only what the database knows. This check
+    /// reads every subscription's backup, which is too slow for a permit.
     async fn has_all_subscriptions(&self) -> Result<bool, StoreError> {
         let mut documents = self.bucket.list_subscriptions(self.secret);
         while let Some(document) = documents.next().await {

@@ -181,6 +181,7 @@ fn statements() -> Vec<Sql> {
         restore::RECORD_DROPPED_BODIES,
         restore::TO_RESTORE,
         scrub_listings::SPACE_LISTING,
+        deferrals::HAS_RECORD_BETWEEN,
         deferrals::IN_SHARD,
         deferrals::IS_SUBSCRIPTION_DEFERRED,
         deferrals::MAY_HIDE_REFERENCES,

@@ -1,18 +1,22 @@
 //! What the host's real callers do in each state in which the database is in doubt.
 
 use control_plane::jobs::Sweep;
+use futures::TryStreamExt;
+use minca_hosting::billing::{Event, Money};
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt};
 use serde_json::{Value, json};
 use store::{BACKSTOP_PROGRESS, FailedObject, RecordKey};
 
 use super::user::User;
 use super::world::{DAY, MB, World, priced};
 
-/// Each state, and the callers that it holds back.
-const HELD_BACK: [(&str, &str); 10] = [
+/// Each state, and the callers that it holds back. The views `ledger` and `details` warn instead.
+const HELD_BACK: [(&str, &str); 12] = [
     ("none", ""),
     (
         "unverified",
-        "books usage addresses export erasure address-removal quota attach absence sweep",
+        "books usage addresses export erasure address-removal quota allowances credit ledger details attach absence sweep",
     ),
     (
         "restoring",
@@ -24,22 +28,56 @@ const HELD_BACK: [(&str, &str); 10] = [
     ),
     (
         "backstop",
-        "books usage addresses export erasure address-removal sweep",
+        "books usage addresses export erasure address-removal ledger details sweep",
     ),
     ("another space is being restored", "sweep lower-rate"),
     ("another space is unclaimed", ""),
     ("another record is deferred", "books usage addresses"),
     (
         "the record is deferred",
-        "books usage addresses export erasure lower-rate stop mail",
+        "books usage addresses export erasure quota allowances credit ledger details lower-rate stop mail",
+    ),
+    ("another ledger is damaged", "books usage addresses"),
+    (
+        "the ledger is damaged",
+        "books usage addresses credit ledger details",
     ),
     (
         "the carry space is deferred",
-        "export erasure lower-rate stop mail",
+        "export erasure quota allowances credit ledger details lower-rate stop mail",
     ),
 ];
 
 const BOOKS: &str = "books.csv?from=2027-01-01&to=2028-01-01";
+
+/// Leaves a credit of a dollar only in the bucket, truncates its object, and lets the host find that.
+/// Returns the entry's record, its object's key and the intact bytes.
+async fn damage_ledger(world: &World, user: &User) -> (RecordKey, Path, Vec<u8>) {
+    let id = user.id();
+    let mut entries = world.store().ledger_entries(&id).await.unwrap();
+    let mut entry = entries.pop().unwrap();
+    entry.key = "credit:lost".to_owned();
+    entry.event = Event::Credit(Money::from_micros(1_000_000));
+    entry.sequence += 1;
+
+    let list = async || {
+        let paths = world.objects.list(None).map_ok(|object| object.location);
+        paths.try_collect::<Vec<_>>().await.unwrap()
+    };
+    let before = list().await;
+    world.put_ledger_entry(&id, &entry).await;
+    let is_entry = |path: &Path| !before.contains(path) && path.as_ref().contains("ledger");
+    let path = list().await.into_iter().find(is_entry).unwrap();
+    let found = world.objects.get(&path).await.unwrap();
+    let intact = found.bytes().await.unwrap().to_vec();
+    let truncated = intact[..20].to_vec().into();
+    world.objects.put(&path, truncated).await.unwrap();
+
+    let started = world.store().set_host_property(BACKSTOP_PROGRESS, Some(""));
+    started.await.unwrap();
+    while world.service.backstop_page().await.unwrap() {}
+    (RecordKey::ledger_entry(&id, &entry.key), path, intact)
+}
 
 async fn enter(world: &mut World, state: &str, user: &User, other: &User) {
     let id = |space: minca_record::content_id::ContentId| minca_record::hex::encode(space.digest());
@@ -76,6 +114,8 @@ async fn enter(world: &mut World, state: &str, user: &User, other: &User) {
         "another space is unclaimed" => world.execute(&update_other("is_unclaimed = true")).await,
         "another record is deferred" => defer(other).await,
         "the record is deferred" => defer(user).await,
+        "another ledger is damaged" => drop(damage_ledger(world, other).await),
+        "the ledger is damaged" => drop(damage_ledger(world, user).await),
         "the carry space is deferred" => {
             let sql = format!(
                 "INSERT INTO deferred_spaces (id, shard, lacks_metadata, object, cause)
@@ -134,6 +174,20 @@ async fn held_back(world: &mut World, user: &User) -> String {
             json!({ "bytes": 99 * MB }),
             200,
         ),
+        (
+            "allowances",
+            "DELETE",
+            of_user("allowances"),
+            Value::Null,
+            200,
+        ),
+        (
+            "credit",
+            "POST",
+            of_user("credits"),
+            json!({ "amount": "-0.01", "key": "correction" }),
+            200,
+        ),
     ] {
         let (status, text) = world.try_admin(method, &path, body).await;
         assert!(
@@ -141,6 +195,12 @@ async fn held_back(world: &mut World, user: &User) -> String {
             "{caller}: {status} {text}"
         );
         held.extend((status == 503).then_some(caller));
+    }
+
+    let details = format!("subscriptions/{}", user.id());
+    for (view, path) in [("ledger", of_user("ledger")), ("details", details)] {
+        let shown = world.admin("GET", &path, Value::Null).await.to_string();
+        held.extend(shown.contains("changes may be missing").then_some(view));
     }
 
     let status = user.call(world, "GET", "", Value::Null).await.0;
@@ -187,4 +247,30 @@ async fn each_state_holds_back_the_callers_that_it_could_mislead() {
     }
     let expected = HELD_BACK.map(|(state, callers)| (state, callers.to_owned()));
     assert_eq!(actual, expected);
+}
+
+#[tokio::test]
+async fn a_damaged_ledger_entry_blocks_the_books_until_its_object_is_replaced_or_deleted() {
+    for has_copy in [true, false] {
+        let mut world = World::start(priced()).await;
+        let user = User::sign_up(&mut world, 1, 5, MB).await;
+        let balance = user.balance_cents(&world).await;
+        let (key, path, intact) = damage_ledger(&world, &user).await;
+
+        world.service.merge_deferred(&key).await.unwrap_err();
+        assert_eq!(world.try_admin("GET", BOOKS, Value::Null).await.0, 503);
+        let objects = world.store().deferred_objects(9).await.unwrap();
+        let keys: Vec<_> = objects.into_iter().map(|object| object.key).collect();
+        assert_eq!(keys, [path.to_string()]);
+
+        if has_copy {
+            world.objects.put(&path, intact.into()).await.unwrap();
+        } else {
+            world.objects.delete(&path).await.unwrap();
+        }
+        world.service.merge_deferred(&key).await.unwrap();
+        assert_eq!(world.try_admin("GET", BOOKS, Value::Null).await.0, 200);
+        let restored = user.balance_cents(&world).await - balance;
+        assert_eq!(restored, if has_copy { 100 } else { 0 });
+    }
 }

@@ -87,7 +87,8 @@ impl Render for StatementView {
         let now = row(["now", "accrued", &accrued, "", &balance, ""]);
         let rows = [header, now]
             .into_iter()
-            .chain(self.entries.iter().map(entry_row));
+            .chain(self.entries.iter().map(entry_row))
+            .chain(self.warning.iter().map(|text| format!("Warning: {text}")));
         rows.collect::<Vec<_>>().join("\n")
     }
 }

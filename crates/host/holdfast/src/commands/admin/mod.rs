@@ -22,7 +22,7 @@ use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 
-use super::output::{Stdout, print_line};
+use super::output::{Stdout, eprint_line, print_line};
 use crate::admin_client::AdminClient;
 use amounts::Quota;
 use render::Render;
@@ -45,6 +45,17 @@ struct CsvArgs {
     allow_stale: bool,
     #[command(flatten)]
     config: ConfigArgs,
+}
+
+impl CsvArgs {
+    /// Returns whether a stale export is allowed. If so, warns on stderr, because a CSV file has no
+    /// place for a warning.
+    fn announce_stale(&self) -> bool {
+        if self.allow_stale {
+            eprint_line("Warning: with `--allow-stale`, this export may lack recent changes.");
+        }
+        self.allow_stale
+    }
 }
 
 #[derive(Subcommand)]
@@ -276,8 +287,9 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
             );
             runner.call::<SubscriptionView>(Method::DELETE, &path).await
         }
-        AdminCommand::ReminderAddresses(CsvArgs { allow_stale, .. }) => {
+        AdminCommand::ReminderAddresses(csv) => {
             ensure!(!args.json, "the export of reminder addresses is CSV");
+            let allow_stale = csv.announce_stale();
             let path = format!("/admin/reminder-addresses.csv?allow_stale={allow_stale}");
             Ok(runner.client.download(Method::POST, &path, Stdout).await?)
         }
@@ -337,11 +349,12 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
         AdminCommand::Ledger { id, .. } => {
             runner.print(&billing::ledger(&runner.client, id).await?)
         }
-        AdminCommand::Usage(CsvArgs { allow_stale, .. }) => {
+        AdminCommand::Usage(csv) => {
             ensure!(
                 !args.json,
                 "the usage export is CSV; for JSON, use `admin subscriptions --json`"
             );
+            let allow_stale = csv.announce_stale();
             let path = format!("/admin/usage.csv?allow_stale={allow_stale}");
             Ok(runner.client.download(Method::GET, &path, Stdout).await?)
         }
@@ -353,7 +366,7 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
         } => {
             ensure!(!args.json, "the books are CSV");
             let [from, to] = [from, to].map(|date| url_encode(date));
-            let stale = csv.allow_stale;
+            let stale = csv.announce_stale();
             let path = format!(
                 "/admin/books.csv?from={from}&to={to}&entries={entries}&allow_stale={stale}"
             );

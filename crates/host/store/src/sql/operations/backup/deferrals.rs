@@ -59,6 +59,11 @@ pub(crate) const IS_SUBSCRIPTION_DEFERRED: &str =
         WHERE id = (SELECT carry_space FROM subscriptions WHERE id = $1)
     ) IS NOT NULL";
 
+/// Whether a host record is deferred whose key lies between `$1` and `$2`.
+pub(crate) const HAS_RECORD_BETWEEN: &str = "SELECT (
+        SELECT true FROM deferred_records WHERE key > $1 AND key < $2 ORDER BY key LIMIT 1
+    ) IS NOT NULL";
+
 /// Whether a carry space is deferred, or a subscription whose carry space is unknown. The keys of
 /// subscriptions lie between the two texts, and their ids begin at the 14th character.
 pub(crate) const MAY_HIDE_REFERENCES: &str = "SELECT (
