@@ -183,12 +183,14 @@ impl Holder {
         Holder::open(VIEWER_LABEL, token, now, secret)
     }
 
-    /// Likewise for the token of a subscription's page.
+    /// Opens the token in a link to a subscription's page. Returns `None` if it is forged or has
+    /// expired at `now`.
     pub(crate) fn of_page(token: &str, now: u64, secret: &BucketSecret) -> Option<Holder> {
         Holder::open(PAGE_LABEL, token, now, secret)
     }
 
-    /// The query string of the payment page of `id`. An account's `v` expires with this holder.
+    /// Returns the query string of a link to the payment page of `id`. For an account, it includes
+    /// the token `v`, which reveals the balance and size until this holder's `expires_at`.
     pub(crate) fn payment_query(
         &self,
         id: &SubscriptionId,

@@ -2,7 +2,7 @@
 //!
 //! After a restore or a rollback, the database can lack a payment, a pass or a whole subscription.
 //! A caller therefore asks [`Store::permit`] before it reports, charges, notifies, changes or
-//! deletes. `docs/design/store.md` repeats the table in `Purpose::blockers`.
+//! deletes. The table is in `Purpose::blockers`, and `docs/design/store.md` summarizes it.
 
 use std::marker::PhantomData;
 

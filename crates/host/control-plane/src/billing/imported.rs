@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 use super::Payments;
 use crate::providers::payments::{CHECKOUT_SECONDS, PaymentTime, ProviderError, Transfer};
 
-/// A payment that only the operator can credit, because a balance may already contain it.
+/// A payment that the imported balance may already contain. Only the operator can credit it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UncertainPayment {
     /// The subscription that it was for.

@@ -90,7 +90,8 @@ pub struct SubscriptionService {
     pub(crate) store: Arc<Store>,
     pub(crate) control: Control,
     pub(crate) bucket: HostBucket,
-    /// The same bucket for the jobs that read all host records.
+    /// A second handle on `bucket`, for the jobs that read every host record. Its requests wait
+    /// while the bucket is throttled.
     pub(crate) bulk_bucket: HostBucket,
     pub(crate) mailer: Option<Arc<Mailer>>,
     /// The payment provider, and the host's DID, which marks this host's payments at the provider.

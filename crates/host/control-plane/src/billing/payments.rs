@@ -169,7 +169,8 @@ impl Payments<'_> {
             );
         }
 
-        // Most of these were counted, so they stay. Report them once, not every hour.
+        // An imported balance already contains most of these payments, so nobody will credit them,
+        // and they stay listed. Warn only at the first comparison, and not every hour.
         if previous == 0 && !report.uncertain_payments.is_empty() {
             tracing::warn!(
                 payments = report.uncertain_payments.len(),

@@ -228,7 +228,8 @@ impl Reviewer<'_> {
         let mut ends = vec![subscription.unpaid_from()];
         if is_pooled {
             store.copy_pool_dates(&id).await?;
-            // The next member pays from then on.
+            // Review again when this balance runs out, because another member of the pool must
+            // then start paying.
             ends.push(subscription.ledger.balance().depleted_at());
         }
         ends.retain(|at| (clocks.now + 1..u64::MAX).contains(at));

@@ -27,7 +27,8 @@ impl Standings<'_> {
             }
         }
 
-        // Quote an ended service even without a notice, because a suspension withdraws the notices.
+        // Work out the price of resuming if the service has ended. A deletion notice usually shows
+        // that, but a suspension withdraws the notices, so check the ending too.
         let mut needs_quote =
             !standing.notices.is_empty() || subscription.lifecycle.ending().is_some();
         if matches!(subscription.id, SubscriptionId::Space(_)) && subscription.pass.is_none() {

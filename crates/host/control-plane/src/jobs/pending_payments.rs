@@ -25,8 +25,8 @@ pub(super) struct PendingPayments {
 /// One kind of evidence of payments, indexed by what the payments would save from deletion.
 struct Evidence<T> {
     by_subscription: BTreeMap<SubscriptionId, T>,
-    /// By the offline spaces that the payments would bring online. Another subscription than the
-    /// paid one may retain such a space.
+    /// The same evidence, under each offline space that the payment would bring back online. The
+    /// sweep must keep that space even when it handles a different subscription that retains it.
     by_space: BTreeMap<ContentId, Vec<T>>,
 }
 

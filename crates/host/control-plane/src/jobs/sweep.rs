@@ -39,7 +39,7 @@ pub struct SweepReport {
     pub deleted_subscriptions: u64,
     /// Subscriptions that were kept but lost their carry space or pass.
     pub detached_subscriptions: u64,
-    /// Spaces that a pass or a restore no longer retains.
+    /// Spaces that an account no longer keeps, or that nobody claimed after a restore.
     pub released_spaces: u64,
     /// True if the sweep kept data that was due, because the bucket is unreachable or has
     /// unreadable or misnamed objects.

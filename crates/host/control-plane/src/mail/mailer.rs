@@ -109,7 +109,7 @@ pub(crate) struct ReminderContent<'a> {
     /// The URL query string for the mail's link to the payment page. `None` if the host takes no
     /// payments, or if a payment would not help.
     pub(crate) payment_query: Option<String>,
-    /// The same for each space that must pay for itself.
+    /// Each space that must pay for itself, with the query string for the link to its payment page.
     pub(crate) space_queries: Vec<(ContentId, String)>,
     /// The URL of the payment provider's page for changing a monthly payment. `None` if the
     /// subscription has no monthly payment or no such page is configured.

@@ -296,8 +296,9 @@ impl Chain {
     }
 
     /// Returns the transfers in `blocks` that brought at least a cent to `receiver` from another
-    /// address. Omits the small transfers after the first `max_small`. Only the listing of a single
-    /// block can be incomplete.
+    /// address. Of the transfers under a dollar, returns only the first `max_small`. If the
+    /// node has too many logs to return, a range of blocks fails, and a single block gives a
+    /// listing that is marked incomplete.
     ///
     /// # Errors
     /// The node failed, or returned a log that was not asked for or is not on its chain.

@@ -238,9 +238,9 @@ impl ChainScan<'_> {
         Ok(Some(cursor))
     }
 
-    /// Records the transfers in `blocks`, and returns `false` if some may be missing. A single
-    /// block is given up only after two failures, between which the node answered for the `safe`
-    /// block.
+    /// Records the transfers in `blocks`, and returns `false` if some may be missing. If the
+    /// request for a single block fails, asks for the block `safe` to check that the node works,
+    /// and tries once more. Only then is the block skipped, so that an outage skips none.
     async fn read_blocks(
         &self,
         receiver: Receiver,
