@@ -1,6 +1,6 @@
 // Compares a new device's download of a group from Holdfast and from upstream's host.
 //
-//   MINCA_DIR=FOLDER tests/minca/isolate node tests/minca/bench.ts target/release/holdfast
+//   MINCA_DIR=FOLDER tests/minca/isolate node tests/minca/bench.ts target/release/holdfast [ROUNDS]
 //
 // It fails unless Holdfast sends at most 1.3 copies of each record, in at most half the time.
 
@@ -21,12 +21,11 @@ const { eventually } = await import("./support/wait.ts");
 const { traffic } = await import("./support/wire.ts");
 
 const RECORDS = 2_000;
-const ROUNDS = 3;
 const MAX_COPIES = 1.3;
 const MAX_TIME_RATIO = 0.5;
 
-const holdfast = process.argv[2];
-assert.ok(holdfast, "usage: bench.ts HOLDFAST_BINARY");
+const [holdfast, rounds = "3"] = process.argv.slice(2);
+assert.ok(holdfast && Number(rounds) > 0, "usage: bench.ts HOLDFAST_BINARY [ROUNDS]");
 
 let roundTripMs = 0;
 
@@ -65,7 +64,7 @@ const groups = {
 
 const runs: { link: string; name: string; seconds: number; copies: number }[] = [];
 for (roundTripMs of [0, 100]) {
-  for (let round = 0; round < ROUNDS; round++) {
+  for (let round = 0; round < Number(rounds); round++) {
     for (const [name, group] of Object.entries(groups)) {
       for await (const { device, initiator, seconds } of downloads(group)) {
         await device.untilLevel(group.space);
