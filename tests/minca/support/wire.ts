@@ -67,7 +67,7 @@ globalThis.WebSocket = class extends WebSocket {
     // Only the handshake names the device.
     if (typeof data === "string" && !this.#device) {
       this.#device = JSON.parse(data).did ?? "";
-      this.#record("received", { type: "open" });
+      this.#record("sent", { type: "open" });
     }
     const message = this.#recordFrame("sent", data);
     if (!dropSent.has(message?.type ?? "")) super.send(data);
