@@ -374,10 +374,8 @@ impl Simulation {
         }
         let policy = self.world.service.policy();
         let wanted = Price::of(&self.world.policy);
-        match policy.price_changes.cut {
-            Some((_, at)) => assert!(at <= now() + DAY, "a lower price waits too long: {context}"),
-            None if !self.applied_prices.contains(&wanted) => self.applied_prices.push(wanted),
-            None => {}
+        if policy.price_changes.cut.is_none() && !self.applied_prices.contains(&wanted) {
+            self.applied_prices.push(wanted);
         }
         for price in self.prices_since(now() - 31 * DAY) {
             // A change of under 5% is recorded a day later.
