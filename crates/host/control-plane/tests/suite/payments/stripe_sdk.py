@@ -48,6 +48,7 @@ def check_object(parsed):
 
 
 TERMS = (
+    "The [terms of service](https://host.example/terms) apply. "
     "Storage costs $0.30 per GB for 30 days, charged by the second from a prepaid balance. "
     "With 1 GB stored, a balance of $10 lasts about 33 months. For help, write to help@host.example."
 )
@@ -56,6 +57,7 @@ monthly_metadata = metadata | {"minca_opened": given["opened"]}
 price = {
     "currency": "usd",
     "unit_amount": 1000,
+    "tax_behavior": "inclusive",
     "product_data": {"name": 'Hosting at Example "hosting"'},
 }
 for mode, recurrence, placement in [
