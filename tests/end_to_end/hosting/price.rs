@@ -61,9 +61,13 @@ async fn the_command_doctor_and_the_client_state_a_closing_date() {
     let _host = machine.serve(0);
     machine.subscribe().await;
     let run = |line: &str| {
-        let mut words = line.split(' ');
-        let mut command = holdfast(&machine.path("data"), words.next().unwrap());
-        output_text(&command.args(words).output().unwrap())
+        let mut command = holdfast(&machine.path("data"), line);
+        output_text(
+            &command
+                .stderr(std::process::Stdio::piped())
+                .output()
+                .unwrap(),
+        )
     };
 
     let date = units::format_date(clock::unix_seconds() + 40 * 86_400);
