@@ -220,11 +220,14 @@ async fn charging_resumes_after_a_clock_jump_is_corrected() {
 
 #[tokio::test]
 async fn an_outage_is_excluded_even_if_the_rate_has_since_fallen_to_zero() {
-    let (mut host, lease) = funded_host().await;
+    let (host, lease) = funded_host().await;
     run_term(&host, lease).await;
     advance(10 * DAY);
-    host.policy.pricing.as_mut().unwrap().per_gb = Money::ZERO;
-    host.service().billing_round().await.unwrap();
+    let id = space(1);
+    let mut terms = host.store.ledger_state(&id).await.unwrap().terms();
+    terms.monthly_rate = Money::ZERO;
+    let lowered = host.store.append_to_ledger(&id, terms, &[], now());
+    lowered.await.unwrap();
     assert_eq!(host.status(space(1)).await["daily"], 0);
     run_term(&host, lease).await;
     assert_eq!(host.cents(space(1)).await, Some(1_000));

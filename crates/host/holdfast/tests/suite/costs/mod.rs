@@ -10,14 +10,15 @@ use std::fmt::Write;
 
 use counters::{COUNTER_NAMES, Counts};
 
-/// The upper bounds per operation. Lower a bound when its operation becomes cheaper. The statements
+/// The upper bounds per operation. A statement is one call to SQLite, and a commit makes several.
+/// Lower a bound when its operation becomes cheaper. The statements
 /// and rows of a download have a wide margin, because the periodic jobs are subtracted only
 /// approximately. A delivery is the difference of two writes, which can differ by a row, divided
 /// among the readers. Any database work for each reader would count at least 1.
 #[rustfmt::skip]
 const BOUNDS: [(Operation, Counts); 6] = [
     //                                        allocations  polls  statements  rows
-    (Operation::Write,              Counts([      1_300.0,  26.0,        5.0, 12.0])),
+    (Operation::Write,              Counts([        700.0,  18.0,        8.0, 12.0])),
     (Operation::Delivery,           Counts([         18.0,   4.0,        0.5,  0.5])),
     (Operation::DownloadByDevice,   Counts([         21.0,   0.5,        0.1,  0.2])),
     (Operation::DownloadByTakeover, Counts([         23.0,   0.5,        0.1,  0.2])),
