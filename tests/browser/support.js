@@ -67,7 +67,7 @@ try {
   await click('link', 'Erase subscription');
   await check('erasure-preview', 'upload their data again');
   await click('button', 'Erase for good');
-  await check('erased', 'The subscription is erased');
+  await check('erased', 'The subscription no longer exists');
   await page.goBack({ waitUntil: 'commit' });
   await check('erased-search', 'was erased on');
 

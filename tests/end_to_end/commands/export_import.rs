@@ -127,7 +127,7 @@ async fn an_export_leaves_out_a_damaged_row_and_fails() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_export_from_a_database_that_was_rolled_back_says_so_and_fails() {
-    let mut source = populate(Kit::start().await, Visibility::Private, 10).await;
+    let mut source = populate(Kit::start().await, Visibility::Public, 10).await;
     back_up(&source.kit).await;
     source
         .device
