@@ -185,7 +185,9 @@ pub(crate) fn unpack(packed: &[u8], context: Context<'_>) -> Vec<u8> {
 }
 
 fn try_unpack(mut rest: &[u8], context: Context<'_>) -> Option<Vec<u8>> {
-    let mut text = Vec::with_capacity(rest.len() + rest.len() / 3 + 400);
+    // Room for an envelope's names and ids too, so that the text rarely moves.
+    let shared: usize = context.0.iter().map(|value| value.len()).sum();
+    let mut text = Vec::with_capacity(rest.len() + rest.len() / 3 + shared + 600);
     let mut runs: Vec<Range<usize>> = Vec::new();
     while let Some(&byte) = rest.split_off_first() {
         if !is_opcode(byte) {
