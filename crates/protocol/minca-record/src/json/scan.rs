@@ -1,8 +1,4 @@
-//! Fast scanning for the next byte of a JSON string that needs escaping, using auto-vectorization
-//! and SWAR.
-
-/// Bytes tested per block. The compiler turns a block into two or four SIMD vectors.
-const BLOCK: usize = 64;
+//! Finds the next byte of a JSON string that needs escaping, eight bytes at a time.
 
 const LOW_BITS: u64 = 0x0101_0101_0101_0101;
 const HIGH_BITS: u64 = 0x8080_8080_8080_8080;
@@ -11,8 +7,7 @@ const HIGH_BITS: u64 = 0x8080_8080_8080_8080;
 ///
 /// The same bytes end a run when parsing and must be escaped when serializing.
 pub(super) fn plain_run(bytes: &[u8]) -> usize {
-    let blocks = bytes.as_chunks::<BLOCK>().0.iter();
-    let mut offset = blocks.take_while(|block| !has_special(block)).count() * BLOCK;
+    let mut offset = 0;
     while let Some(chunk) = bytes.get(offset..).and_then(|rest| rest.first_chunk::<8>()) {
         let special = special_bytes(u64::from_le_bytes(*chunk));
         if special != 0 {
@@ -26,13 +21,6 @@ pub(super) fn plain_run(bytes: &[u8]) -> usize {
             .iter()
             .position(|&byte| is_special(byte))
             .unwrap_or(rest.len())
-}
-
-/// Does not short-circuit, so that the compiler can vectorize it.
-fn has_special(block: &[u8; BLOCK]) -> bool {
-    block
-        .iter()
-        .fold(false, |found, &byte| found | is_special(byte))
 }
 
 fn is_special(byte: u8) -> bool {

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
 
+use compact_str::CompactString;
+
 /// A JSON string with ECMAScript semantics: any sequence of UTF-16 code units.
 ///
 /// It is stored as WTF-8, which extends UTF-8 with three-byte encodings of lone surrogates.
@@ -15,7 +17,8 @@ pub struct Text(Repr);
 /// `Surrogates` always contains a lone surrogate, so each string has one representation.
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum Repr {
-    Utf8(Box<str>),
+    /// Most names and many values are short enough to need no allocation.
+    Utf8(CompactString),
     Surrogates(Box<[u8]>),
 }
 
@@ -93,7 +96,7 @@ impl From<&str> for Text {
 
 impl From<String> for Text {
     fn from(text: String) -> Text {
-        Text(Repr::Utf8(text.into_boxed_str()))
+        Text(Repr::Utf8(text.into_boxed_str().into()))
     }
 }
 
