@@ -27,14 +27,14 @@ use prometheus::{Histogram, IntCounterVec};
 use rows::{Batch, RowQuery, RowSet, VersionRow};
 use store::{BatchError, Lease, Shard, SpaceBatch, Store, StoreError, StoreFuture, StoreResult};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use tracing::{Instrument, Span};
 
 use crate::database::{MAX_SPLITS, ReadReply, read_group, to_store_failure};
 use crate::flush_queue::FlushQueue;
 use crate::metrics::WorkerMetrics;
 use crate::shards::LeaseWatch;
-use gathering::{COMMIT_WAIT, READ_WAIT, Writers};
+use gathering::run_in_groups;
 
 /// The most reads and commits that can wait in the queue of one of the batcher's tasks.
 const QUEUE_CAPACITY: usize = 1_024;
@@ -329,107 +329,14 @@ struct Lane {
     versions_committed: Arc<AtomicU64>,
 }
 
-/// The commands that a lane has taken from its queue.
-#[derive(Default)]
-struct Group {
-    reads: Vec<Read>,
-    commits: Vec<Commit>,
-    settled: Vec<Reply<()>>,
-    weight: usize,
-}
-
-impl Group {
-    fn add(&mut self, command: Command) {
-        self.weight += command.weight();
-        match command {
-            Command::Read(read) => self.reads.push(read),
-            Command::Commit(commit) => self.commits.push(commit),
-            Command::Settle(reply) => self.settled.push(reply),
-        }
-    }
-
-    /// Takes the queued commands, and then waits for more until `deadline` while `wants_more`.
-    async fn fill(
-        &mut self,
-        commands: &mut mpsc::Receiver<Command>,
-        deadline: Instant,
-        wants_more: impl Fn(&Group) -> bool,
-    ) {
-        let filling = async {
-            while self.weight < MAX_GROUP_WEIGHT {
-                let mut next = commands.try_recv().ok();
-                if next.is_none() && self.settled.is_empty() && wants_more(self) {
-                    next = commands.recv().await;
-                }
-                let Some(command) = next else {
-                    break;
-                };
-                self.add(command);
-            }
-        };
-        let _ = timeout_at(deadline, filling).await;
-    }
-}
-
 impl Lane {
-    async fn run(self, mut commands: mpsc::Receiver<Command>) {
-        let mut writers = Writers::default();
-        let mut group = Group::default();
-        loop {
-            if group.reads.is_empty() {
-                let Some(first) = commands.recv().await else {
-                    return;
-                };
-                group.add(first);
-            }
-
-            // A commit may have waited already, as a read.
-            let oldest = group
-                .reads
-                .first()
-                .map_or_else(Instant::now, |read| read.submitted_at + READ_WAIT);
-            let wants_reads = |group: &Group| {
-                let is_in_group =
-                    |space: &ContentId| group.reads.iter().any(|read| read.space == *space);
-                group.commits.is_empty() && writers.expect_more(is_in_group, Instant::now())
-            };
-            group.fill(&mut commands, oldest, wants_reads).await;
-
-            let has_several_spaces = group
-                .reads
-                .array_windows()
-                .any(|[one, next]| one.space != next.space);
-            let expected =
-                (has_several_spaces && group.commits.is_empty()).then_some(group.reads.len());
-            let reads = group
-                .reads
-                .drain(..)
-                .map(|read| ((read.space, read.query), read.reply));
-            read_group(&self.store, read_rows, reads.collect()).await;
-            if let Some(expected) = expected {
-                group.weight = 0;
-                let wants_commits = |group: &Group| group.commits.len() < expected;
-                group
-                    .fill(&mut commands, Instant::now() + COMMIT_WAIT, wants_commits)
-                    .await;
-            }
-
-            let commits = std::mem::take(&mut group.commits);
-            let spaces: Vec<_> = commits.iter().map(|commit| commit.batch.space).collect();
-            self.commit(commits).await;
-            let now = Instant::now();
-            for space in spaces {
-                writers.record(space, now);
-            }
-            for reply in group.settled.drain(..) {
-                let _ = reply.send(Ok(()));
-            }
-            group.weight = group
-                .reads
-                .iter()
-                .map(|read| query_weight(&read.query))
-                .sum();
-        }
+    async fn run(self, commands: mpsc::Receiver<Command>) {
+        let read = |reads: Vec<Read>| {
+            let reads = reads.into_iter();
+            let reads = reads.map(|read| ((read.space, read.query), read.reply));
+            read_group(&self.store, read_rows, reads.collect())
+        };
+        run_in_groups(commands, read, |commits| self.commit(commits)).await;
     }
 
     /// Runs `commits` as one transaction. If the transaction meets corrupt data or a lost lease,
