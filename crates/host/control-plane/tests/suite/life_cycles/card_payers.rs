@@ -367,8 +367,6 @@ async fn support_sees_the_warnings_and_the_expiry_after_the_account_is_forgotten
         }
         world.run_jobs().await;
 
-        // A quota notice has its own end, so that a new subscription does not restart it.
-        world.execute("DELETE FROM quota_notices").await;
         let account = user.account.did().to_string();
         let dump = world.dump().await;
         assert!(!String::from_utf8_lossy(&dump).contains(&account));

@@ -106,6 +106,14 @@ pub(crate) const UPDATE: &str = "UPDATE subscriptions
 const DELETE: &str =
     "DELETE FROM subscriptions WHERE id = $1 AND revision = $2 RETURNING carry_space, kept_until";
 
+/// Deletes the quota notice of the carry space `$1`'s account, unless a subscription still names that
+/// account. The notice would keep its DID.
+const FORGET_ACCOUNT: &str = "DELETE FROM quota_notices
+    WHERE account = (SELECT account FROM carry_spaces WHERE carry_space = $1) AND NOT EXISTS (
+        SELECT 1 FROM carry_spaces c INNER JOIN subscriptions s ON s.carry_space = c.carry_space
+        WHERE c.account = quota_notices.account
+    )";
+
 /// Selects whether the backup of the subscription `$1` has at least the revision `$2`. A
 /// subscription without a pending backup is backed up at its current revision.
 const IS_BACKED_UP: &str = "SELECT EXISTS (
@@ -486,6 +494,7 @@ pub(in crate::sql) async fn delete(
     records::queue_deletion(tx, &RecordKey::subscription(id), revision).await?;
     if let Some(carry_space) = carry_space {
         tx.lock_carry_spaces(&[carry_space]).await?;
+        tx.execute(FORGET_ACCOUNT, &[&carry_space]).await?;
         if let Some(detachment) = Detachment::prepare(tx, *id, carry_space).await? {
             let locked = tx.lock_spaces(&detachment.spaces).await?;
             detachment

@@ -65,18 +65,11 @@ const ERASE_SPACE: [&str; 4] = [
 ];
 
 /// Deletes the usage data about the subscription `$1`. The subscription's own row and its ledger
-/// are not affected. The account's quota notice stays while another subscription names the account.
-const ERASE_USAGE: [&str; 4] = [
+/// are not affected.
+const ERASE_USAGE: [&str; 3] = [
     "DELETE FROM payer_usage WHERE id = $1",
     "DELETE FROM usage_history WHERE id = $1",
     "UPDATE spaces SET last_payer = NULL WHERE last_payer = $1",
-    "DELETE FROM quota_notices WHERE account = (
-        SELECT c.account FROM subscriptions s INNER JOIN carry_spaces c ON c.carry_space = s.carry_space
-        WHERE s.id = $1
-    ) AND NOT EXISTS (
-        SELECT 1 FROM carry_spaces c INNER JOIN subscriptions s ON s.carry_space = c.carry_space
-        WHERE c.account = quota_notices.account AND s.id <> $1
-    )",
 ];
 
 /// Erasure on request.
