@@ -39,6 +39,10 @@ const COLLECTION_FACTOR: i64 = 2;
 /// then.
 const PAUSE_SECONDS: u64 = 60;
 
+/// A withdrawn closing leaves deletion dates that can be years away. At most this much time offline
+/// is then charged, or a quote would have to cover all of it.
+const AFTER_CLOSING_SECONDS: u64 = 60 * DAY;
+
 /// A stored space whose time offline nobody has paid for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OfflineSpace {
@@ -94,12 +98,8 @@ impl<'a> OfflineTariff<'a> {
         limits: &Limits,
     ) -> OfflineTariff<'a> {
         let now = limits.now;
-        let ends = subscription
-            .lifecycle
-            .retention
-            .notices()
-            .map(|notice| notice.ends_at);
-        let ended_at = ends.fold(now, u64::min);
+        let ended_at = subscription.ended_at(now).unwrap_or(now);
+
         // The allowance is the same on both plans. Otherwise a payment would raise the charge.
         let tier = policy.offline_price(ended_at).free_tier;
         let tier = tier.filter(|_| matches!(subscription.id, SubscriptionId::Account(_)));
@@ -218,10 +218,7 @@ impl<'a> OfflineTariff<'a> {
             free_bytes: self.lasting_free_bytes,
             ..self.clone()
         };
-        let announced = self.policy.price_changes.announced;
-        let coming = announced.and_then(|rise| rise.price.pricing);
-        let pricings = coming.into_iter().chain(self.policy.pricing);
-        let minimum = pricings.map(|pricing| pricing.min_payment).max();
+        let minimum = self.subscription.smallest_quote(self.policy, self.now);
         let round = |amount: Money| Some(amount.next_dollar().max(minimum?));
         let ends = spaces.iter().map(|space| self.end(space));
         let last = ends.fold(self.now, u64::max);
@@ -309,7 +306,11 @@ impl<'a> OfflineTariff<'a> {
     /// The end of the time that is charged. A deletion that runs late adds nothing.
     fn end(&self, space: &OfflineSpace) -> u64 {
         let date = self.policy.deletion_date(space.since.min(self.now));
-        space.until.max(date.saturating_add(STATED_DAY_SECONDS))
+        let until = match self.policy.closing.withdrawn_at() {
+            0 => space.until,
+            at => (space.until).min(space.since.max(at).saturating_add(AFTER_CLOSING_SECONDS)),
+        };
+        until.max(date.saturating_add(STATED_DAY_SECONDS))
     }
 }
 

@@ -1,5 +1,5 @@
 //! Updates the *commitments*: the price and the admission rule that subscribers can rely on. A
-//! lower price applies at once, and a higher one 30 days after it is announced.
+//! lower price applies after a day, and a higher one 30 days after it is announced.
 
 use minca_hosting::commitments::Commitments;
 use minca_hosting::subscription::SubscriptionId;

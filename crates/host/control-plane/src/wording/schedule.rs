@@ -99,8 +99,9 @@ fn list_price(price: Price) -> String {
         )
     });
     let parts = pricing.into_iter().chain(tier);
-    let parts: Vec<_> = parts.chain([format!("grace of {grace}")]).collect();
-    parts.join(", ")
+    let retention = price.retention_days.counted("day");
+    let periods = format!("grace of {grace}, retention of {retention}");
+    parts.chain([periods]).collect::<Vec<_>>().join(", ")
 }
 
 /// Tells a subscription that stores `bytes` what `rise` means for it at `now`.
@@ -196,6 +197,10 @@ fn describe(rise: &Rise, policy: &Policy) -> String {
     if new.grace_seconds != old.grace_seconds {
         let grace = units::describe_duration(Duration::from_secs(new.grace_seconds));
         changes.push(format!("hosting outlasts the paid time by at most {grace}"));
+    }
+    if rise.shortens_retention(policy) {
+        let days = new.retention_days.counted("day");
+        changes.push(format!("data is kept for {days} after its hosting ends"));
     }
 
     if changes.is_empty() {

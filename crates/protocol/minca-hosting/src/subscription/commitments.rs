@@ -22,10 +22,13 @@ const NOTICE_SECONDS: u64 = 30 * DAY;
 pub struct Price {
     /// See [`Policy::pricing`].
     pub pricing: Option<Pricing>,
-    /// See [`Policy::free_tier`]. Its `keep_days` is 0, because deletion dates are kept anyway.
+    /// See [`Policy::free_tier`]. Its `keep_days` is 0, because it repeats `retention_days`.
     pub free_tier: Option<FreeTier>,
     /// See [`Policy::grace_seconds`].
     pub grace_seconds: u64,
+    /// See [`Policy::retention_days`]. 0 in a price from an earlier release, so the settings apply.
+    #[serde(default)]
+    pub retention_days: u64,
 }
 
 /// A coming price that is worse for subscribers in some respect.
@@ -76,16 +79,18 @@ impl Price {
                 ..tier
             }),
             grace_seconds: policy.grace_seconds,
+            retention_days: policy.retention_days,
         }
     }
 
     /// Returns `policy` with this price.
     pub fn set_in(self, policy: Policy) -> Policy {
-        let keep_days = policy.retention_days;
+        let keep_days = self.retention_days;
         Policy {
             pricing: self.pricing,
             free_tier: self.free_tier.map(|tier| FreeTier { keep_days, ..tier }),
             grace_seconds: self.grace_seconds,
+            retention_days: self.retention_days,
             ..policy
         }
     }
@@ -111,7 +116,7 @@ impl Price {
 
 impl Rise {
     /// Whether a subscription that stores `bytes` pays more after this rise than under `policy`, or
-    /// loses grace or its free plan.
+    /// loses grace, retention or its free plan.
     pub fn affects(&self, subscription: &Subscription, bytes: u64, policy: &Policy) -> bool {
         if subscription.referrer_id().is_none() || subscription.lifecycle.ending().is_some() {
             return false;
@@ -123,7 +128,13 @@ impl Rise {
         let new = later.terms(id, bytes);
         new.monthly_rate > old.monthly_rate
             || new.grace_seconds < old.grace_seconds
+            || self.shortens_retention(policy)
             || (policy.free_tier_for(id).is_some() && later.free_tier.is_none())
+    }
+
+    /// Whether data is kept for fewer days after this rise than under `policy`.
+    pub fn shortens_retention(&self, policy: &Policy) -> bool {
+        (1..policy.retention_days).contains(&self.price.retention_days)
     }
 }
 
@@ -142,14 +153,28 @@ impl Subscription {
     /// The host's prices, with the smallest payment that it accepts for this subscription. No rise
     /// applies to that while data is offline, so an amount that was quoted is still accepted.
     pub fn pricing(&self, policy: &Policy, now: u64) -> Option<Pricing> {
-        let ends = self.lifecycle.retention.notices().map(|open| open.ends_at);
-        let Some(ended_at) = ends.filter(|at| *at <= now).min() else {
+        let Some(ended_at) = self.ended_at(now) else {
             return policy.pricing;
         };
         Some(Pricing {
             min_payment: policy.offline_price(ended_at).pricing?.min_payment,
             ..policy.pricing?
         })
+    }
+
+    /// The smallest amount to quote. The host accepts it even after an announced rise.
+    pub(crate) fn smallest_quote(&self, policy: &Policy, now: u64) -> Option<Money> {
+        let announced = policy.price_changes.announced;
+        let coming = announced.filter(|_| self.ended_at(now).is_none());
+        let coming = coming.and_then(|rise| rise.price.pricing);
+        let pricings = coming.into_iter().chain(self.pricing(policy, now));
+        pricings.map(|pricing| pricing.min_payment).max()
+    }
+
+    /// The earliest end of service in its notices that has passed.
+    pub(crate) fn ended_at(&self, now: u64) -> Option<u64> {
+        let ends = self.lifecycle.retention.notices().map(|open| open.ends_at);
+        ends.filter(|at| *at <= now).min()
     }
 }
 
@@ -225,7 +250,7 @@ impl Commitments {
     /// Takes the steps towards `settings` that are due. All processes must have those settings.
     pub fn follow(&mut self, settings: &Policy, clocks: Clocks) {
         match (settings.is_free, settings.allowlist.is_some()) {
-            (true, true) => self.is_private = true,
+            (true, true) if !self.is_private => self.make_private(settings, clocks),
             (false, false) => self.is_private = false,
             _ => {}
         }

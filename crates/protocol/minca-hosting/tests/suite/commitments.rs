@@ -26,5 +26,13 @@ fn stored_commitments_are_read_whole() {
     });
     let commitments: Commitments = serde_json::from_value(stored.clone()).unwrap();
     stored["changes"]["limit_raised_at"] = json!(0);
+    for price in [
+        "/price",
+        "/changes/former/0/1",
+        "/changes/announced/price",
+        "/changes/proposed/price",
+    ] {
+        stored.pointer_mut(price).unwrap()["retention_days"] = json!(0);
+    }
     assert_eq!(serde_json::to_value(commitments).unwrap(), stored);
 }

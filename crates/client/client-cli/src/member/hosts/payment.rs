@@ -28,11 +28,6 @@ pub(super) async fn pay(client: &Client, args: &PayArgs, out: Output<'_>) -> Res
         !is_from_wallet || fund.methods.contains(&PaymentMethod::Wallet),
         "this host takes no wallet payments: omit `--wallet`"
     );
-    let min = fund.pricing.min_payment;
-    ensure!(
-        args.dollars >= min,
-        "this host's smallest payment is ${min}"
-    );
     ensure!(
         (fund.is_recurring && !is_from_wallet) || !args.monthly,
         "this host takes no monthly payments: omit `--monthly`"

@@ -180,6 +180,26 @@ async fn a_withdrawal_resumes_the_payments_and_gives_everyone_the_grace_period()
 }
 
 #[tokio::test]
+async fn the_distant_date_of_a_withdrawn_closing_does_not_raise_a_quote() {
+    let mut world = World::start(priced()).await;
+    let user = User::customer(&mut world, 5).await;
+    close(&world, 700).await;
+    skip_to(&mut world, 1).await;
+    world.admin("DELETE", "closing", Value::Null).await;
+    for day in [2, 32, 62] {
+        skip_to(&mut world, day).await;
+    }
+
+    // A debt of $5, and 60 days offline.
+    let dollars = user.last_mail(&world).amount().unwrap();
+    assert!(dollars <= 16, "{dollars}");
+    skip_to(&mut world, 600).await;
+    user.pay(&world, dollars).await;
+    world.review().await;
+    assert!(world.is_hosted(user.space).await);
+}
+
+#[tokio::test]
 async fn a_process_that_cannot_read_the_closing_resumes_nothing() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 100).await;

@@ -265,8 +265,6 @@ async fn neither_leaving_nor_a_deleted_pass_shortens_a_stated_retention() {
     let leaving = User::sign_up(&mut world, 1, 0, MB).await;
     let deleting = User::sign_up(&mut world, 2, 0, MB).await;
     assert_eq!(leaving.deletion_day(&world).await, Some(61));
-    world.policy.retention_days = 1;
-    world.restart().await;
     world.run_until(10).await;
     assert_eq!(
         payload(&leaving.leave(&world).await.1)["deleteAt"]

@@ -335,6 +335,24 @@ async fn a_shorter_grace_period_spares_an_overdraft_that_has_begun() {
 }
 
 #[tokio::test]
+async fn a_shorter_retention_is_announced_like_a_rise() {
+    let mut world = World::start(priced()).await;
+    let early = User::sign_up(&mut world, 1, 100, MB).await;
+    let late = User::sign_up(&mut world, 2, 100, MB).await;
+    world.policy.retention_days = 3;
+    set_price(&mut world, 5).await;
+    skip_to(&mut world, 1).await;
+    let mail = late.last_mail(&world);
+    assert!(mail.text.contains("data is kept for 3 days"), "{mail:?}");
+
+    for (user, today, kept) in [(&early, 30, 31), (&late, 31, 4)] {
+        skip_to(&mut world, today).await;
+        user.leave(&world).await;
+        assert_eq!(user.deletion_day(&world).await, Some(today + kept));
+    }
+}
+
+#[tokio::test]
 async fn an_amount_that_was_quoted_before_a_rise_stays_sufficient() {
     let mut policy = priced();
     policy.retention_days = 60;
@@ -349,6 +367,8 @@ async fn an_amount_that_was_quoted_before_a_rise_stays_sufficient() {
     set_price(&mut world, 500).await;
     for day in [62, 92, 110] {
         skip_to(&mut world, day).await;
+        let quote = user.status(&world).await["amountDue"].as_u64();
+        assert_eq!(quote, Some(dollars * 1_000_000), "day {day}");
     }
     assert_eq!(description(&world).await["fund"]["perGb"], "500000");
     user.pay(&world, dollars).await;
