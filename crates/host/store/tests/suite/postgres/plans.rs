@@ -456,7 +456,6 @@ async fn exercise_reviews(store: &Store, from: u32, passed: ContentId) {
 
     store.request_reviews_for_space(&passed).await.unwrap();
     store.request_reviews_for_resized(0).await.unwrap();
-    store.remains_after(1).await.unwrap();
     store
         .request_all_reviews("", Some(1), None, 3)
         .await
@@ -733,6 +732,7 @@ async fn every_data_table_is_accessed_by_index() {
     deferrals::a_deferred_record_is_listed_until_it_is_merged(&store).await;
     crate::conformance::scrub::a_ledger_keeps_its_latest_listing(&store).await;
     store.space_listing(&space_id).await.unwrap();
+    store.remains_after(1).await.unwrap();
     store.unhost_space(&lease, &space_id).await.unwrap();
     store.release_lease(&lease).await.unwrap();
     store
