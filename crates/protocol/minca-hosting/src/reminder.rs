@@ -242,6 +242,10 @@ pub struct Progress {
 
 /// The next action for one address.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a step is matched at once, and never stored"
+)]
 pub enum Step {
     /// Nothing is due.
     Wait,
