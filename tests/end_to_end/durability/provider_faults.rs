@@ -107,8 +107,13 @@ impl Deployment {
 
     /// The keys that contain `pattern`, without the bucket's prefix.
     async fn keys(&self, pattern: &str) -> Vec<String> {
-        let mut keys: Vec<String> =
-            (self.bucket.objects().list_keys().try_collect().await).unwrap();
+        let mut keys: Vec<String> = self
+            .bucket
+            .objects()
+            .list_keys()
+            .try_collect()
+            .await
+            .unwrap();
         keys.retain(|key| key.contains(pattern));
         keys
     }

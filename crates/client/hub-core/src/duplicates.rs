@@ -30,7 +30,10 @@ impl Duplicates {
     ) -> Self {
         let mut found = Self::default();
         let place = |slot: usize| (slots[slot].parent, &slots[slot].name);
-        if !(siblings.windows(2)).any(|pair| place(pair[0]) == place(pair[1])) {
+        if !siblings
+            .windows(2)
+            .any(|pair| place(pair[0]) == place(pair[1]))
+        {
             return found;
         }
 
@@ -72,7 +75,8 @@ impl Duplicates {
     fn add(&mut self, group: &[usize]) {
         if group.len() > 1 {
             let number = self.groups.len();
-            (self.group_of).extend(group.iter().map(|&slot| (slot, number)));
+            self.group_of
+                .extend(group.iter().map(|&slot| (slot, number)));
             self.groups.push(group.to_vec());
         }
     }
@@ -88,7 +92,9 @@ impl Duplicates {
 
     /// Returns the group of a slot, which is empty unless the slot is merged with others.
     pub(crate) fn group(&self, slot: usize) -> &[usize] {
-        (self.group_of.get(&slot)).map_or(&[], |&group| &self.groups[group])
+        self.group_of
+            .get(&slot)
+            .map_or(&[], |&group| &self.groups[group])
     }
 
     /// Returns the slot that the tree shows in place of `slot`.

@@ -90,7 +90,9 @@ impl History {
     /// Whether `later` depends on `earlier`, directly or not. False if either is unknown.
     pub fn precedes(&self, earlier: OpId, later: OpId) -> bool {
         earlier < later
-            && (self.position(later).zip(self.position(earlier)))
+            && self
+                .position(later)
+                .zip(self.position(earlier))
                 .is_some_and(|(later, earlier)| self.graph.reaches(later, earlier))
     }
 

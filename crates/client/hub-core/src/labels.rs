@@ -168,10 +168,14 @@ impl Labels {
     /// The checkpoints that are not pending: the published ones, then the private ones.
     pub fn checkpoints(&self, history: &History) -> Vec<(&Checkpoint, Visibility)> {
         let published = self.checkpoints.iter().map(|c| (c, Visibility::Published));
-        let private = (self.private.checkpoints.iter())
+        let private = self
+            .private
+            .checkpoints
+            .iter()
             .filter(|checkpoint| !self.checkpoints.contains(checkpoint))
             .map(|checkpoint| (checkpoint, Visibility::Private));
-        (published.chain(private))
+        published
+            .chain(private)
             .filter(|(checkpoint, _)| history.has_version(&checkpoint.frontier))
             .collect()
     }
@@ -326,7 +330,9 @@ fn validate(history: &History, record: &RefMove, valid: &LastValues) -> Result<b
     if name.is_empty() {
         return Err(RefRejection::EmptyName);
     }
-    let gap = (stamp.counter).saturating_sub(base_counter(target.as_ref(), supersedes));
+    let gap = stamp
+        .counter
+        .saturating_sub(base_counter(target.as_ref(), supersedes));
     if gap > MAX_COUNTER_GAP || supersedes.iter().any(|superseded| superseded >= stamp) {
         return Err(RefRejection::InvalidStamp);
     }

@@ -73,7 +73,9 @@ impl Projection {
 
     /// The entries in byte order of their paths, so a directory precedes its contents.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&str, &Entry)> + ExactSizeIterator {
-        (self.entries.iter()).map(|(path, entry)| (path.as_str(), entry))
+        self.entries
+            .iter()
+            .map(|(path, entry)| (path.as_str(), entry))
     }
 
     /// A copy without the paths that `is_omitted` accepts. It must accept everything below an

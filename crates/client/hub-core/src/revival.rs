@@ -38,7 +38,8 @@ pub(crate) fn revive_edited(
     conflicts: &mut Vec<(NodeId, ConflictKind)>,
 ) -> Vec<usize> {
     let mut tops = Tops::new(slots);
-    let mut edits: Vec<_> = (steps.iter())
+    let mut edits: Vec<_> = steps
+        .iter()
         .filter_map(|step| match step.effect {
             Effect::Edit { slot, .. } if tops.find(slot) != ROOT_SLOT => Some((slot, step.op)),
             _ => None,

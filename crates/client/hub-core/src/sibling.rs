@@ -87,7 +87,8 @@ pub(crate) fn find(
     let is_in_place = |slot: usize| steps[slots[slot].placed].op == slots[slot].id;
     let is_unedited = |slot: usize| {
         let file = &slots[slot];
-        (file.edited).is_some_and(|edit| is_at_offset(file.id, 2, steps[edit].op))
+        file.edited
+            .is_some_and(|edit| is_at_offset(file.id, 2, steps[edit].op))
     };
 
     let mut found = Siblings::default();
@@ -98,10 +99,13 @@ pub(crate) fn find(
         };
 
         let is_file_live = slot_of(slots, node).is_some_and(|slot| live[slot]);
-        let is_resolved = (copies.iter()).any(|&copy| resolved.contains(&(slots[copy].id, loser)));
+        let is_resolved = copies
+            .iter()
+            .any(|&copy| resolved.contains(&(slots[copy].id, loser)));
 
         // The ops that have moved, deleted or untracked a copy.
-        let removals: Vec<OpId> = (copies.iter())
+        let removals: Vec<OpId> = copies
+            .iter()
             .flat_map(|&copy| placement_steps(steps, &slots[copy]))
             .filter(|&at| matches!(steps[at].effect, Effect::Move { .. }))
             .map(|at| steps[at].op)

@@ -88,7 +88,8 @@ impl Tree {
         }
         let suffixed = resolve_collisions(&slots, &siblings, &mut found);
 
-        let resolved: HashSet<(NodeId, OpId)> = (steps.iter())
+        let resolved: HashSet<(NodeId, OpId)> = steps
+            .iter()
             .filter_map(|step| match step.effect {
                 Effect::Resolve { node, loser } => Some((node, loser)),
                 _ => None,
@@ -101,7 +102,10 @@ impl Tree {
                 Some(slot) => Fate::Deleted(&slots[tops[slot]]),
                 None => Fate::Unknown,
             };
-            let settled = (kind.ops().last()).is_some_and(|&op| resolved.contains(&(node, op)))
+            let settled = kind
+                .ops()
+                .last()
+                .is_some_and(|&op| resolved.contains(&(node, op)))
                 || conflict::is_settled(history, steps, fate, &kind);
             conflicts.push(Conflict {
                 node,

@@ -182,7 +182,11 @@ impl Books {
         let is_last = page.len() < PAGE_SIZE;
 
         for listed in page {
-            if (self.ledger.as_ref()).is_some_and(|(id, _)| *id != listed.subscription) {
+            if self
+                .ledger
+                .as_ref()
+                .is_some_and(|(id, _)| *id != listed.subscription)
+            {
                 self.close_ledger(lines).await?;
             }
             let (_, entries) = self.ledger.get_or_insert((listed.subscription, Vec::new()));

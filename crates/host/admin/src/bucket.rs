@@ -93,7 +93,7 @@ pub(super) struct RepairScope {
 impl RepairScope {
     fn spaces(&self) -> Result<Vec<ContentId>, AdminError> {
         let ids = self.spaces.split_terminator(',').map(ContentId::parse);
-        (ids.collect::<Result<_, _>>())
+        ids.collect::<Result<_, _>>()
             .map_err(|_| AdminError::invalid("`spaces` has an invalid space id"))
     }
 }

@@ -281,7 +281,11 @@ impl Admin {
             }
 
             if let Some(carry) = &subscription.carry
-                && (self.store.subscriptions_of(&carry.account).await?.iter())
+                && self
+                    .store
+                    .subscriptions_of(&carry.account)
+                    .await?
+                    .iter()
                     .any(|sibling| is_other(&sibling.id))
             {
                 warnings.push(

@@ -42,7 +42,10 @@ fn rank(word: &str) -> Option<(u8, String)> {
     } else {
         // An ordinary word has the length of a code too, but no capital or digit after its start.
         let is_code = approval_code(&did) == last
-            && (last.chars().skip(1)).any(|letter| letter.is_uppercase() || letter.is_numeric());
+            && last
+                .chars()
+                .skip(1)
+                .any(|letter| letter.is_uppercase() || letter.is_numeric());
         is_code.then(|| (3, last.to_owned()))
     }
 }

@@ -226,7 +226,9 @@ impl Admin {
     ) -> Result<SubscriptionId, AdminError> {
         let id = self.resolve(text).await?;
         let payers = transfer.likely_payers.iter();
-        let mut known = (payers.map(|payer| &payer.subscription)).chain(&transfer.subscription);
+        let mut known = payers
+            .map(|payer| &payer.subscription)
+            .chain(&transfer.subscription);
         let is_known = known.any(|known| *known == id.to_string());
         if !is_known && self.store.subscription_revision(&id).await?.is_none() {
             return Err(AdminError::not_found(
@@ -252,7 +254,10 @@ impl Admin {
             .ok_or(WalletError::UnknownTransfer)?;
         let mut invoices = Vec::new();
         if state.payee().is_none() {
-            invoices = (self.store.close_invoices(&transfer, MAX_LIKELY_PAYERS)).await?;
+            invoices = self
+                .store
+                .close_invoices(&transfer, MAX_LIKELY_PAYERS)
+                .await?;
         }
         let likely_payers = invoices.iter().map(|invoice| LikelyPayer {
             subscription: invoice.subscription.to_string(),

@@ -341,7 +341,7 @@ fn resembles_layout(name: &str) -> bool {
     let has_extension = file
         .split('.')
         .skip(1)
-        .any(|extension| (EXTENSIONS.iter()).any(|known| extension.starts_with(known)));
+        .any(|extension| EXTENSIONS.iter().any(|known| extension.starts_with(known)));
     // In the subfolder of one host record or store writer, the host's file names need not contain
     // an id. There, a name looks like the host's if it has a known extension, or no extension, as
     // is the case for ledger entries and stored files.

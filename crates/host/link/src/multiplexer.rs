@@ -386,7 +386,9 @@ impl State {
 
     /// The refusal of a new connection from `address`, if the worker has no room for it.
     fn check_limits(&self, connection: ConnectionId, address: u64) -> Option<ToFront> {
-        let preemptible = (self.ranking.over_share(self.limits.connections))
+        let preemptible = self
+            .ranking
+            .over_share(self.limits.connections)
             .filter(|(account, _)| *account != Account::Address(address))
             .map_or(0, |(_, connections)| connections);
         // A few connections may exceed the limit until their payers are known.

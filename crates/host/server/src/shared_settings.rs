@@ -107,7 +107,9 @@ impl SharedSettings {
 
     /// Whether hosting is on, without a free tier.
     pub(crate) fn lacks_free_tier(&self) -> bool {
-        (self.policy.as_ref()).is_some_and(|policy| policy.free_tier.is_none())
+        self.policy
+            .as_ref()
+            .is_some_and(|policy| policy.free_tier.is_none())
     }
 
     /// The most generous combination of this policy and the others. `None` if hosting is off here.

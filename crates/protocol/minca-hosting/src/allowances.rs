@@ -137,7 +137,8 @@ impl Allowances {
         let is_free = policy.is_free || subscription.plan(policy, now) == Some(Plan::Free);
         let balance = subscription.ledger.balance().amount(now).micros();
         let prepaid = u64::try_from(balance).unwrap_or(0);
-        let paid_basis = (PAID_BASIS.saturating_add(size))
+        let paid_basis = PAID_BASIS
+            .saturating_add(size)
             .saturating_add(prepaid.saturating_mul(BASIS_PER_MICRODOLLAR));
         let ended_at = subscription.unpaid_from();
         // A notice may open late. The retention period covers that.
@@ -148,7 +149,9 @@ impl Allowances {
             paid_plan_ended_at: (is_free && days.is_some_and(is_recent)).then_some(ended_at),
             paid_basis: if is_free { 0 } else { paid_basis },
             free_basis: size.max(MIN_FREE_BASIS),
-            granted_basis: (subscription.lifecycle.allowance_size)
+            granted_basis: subscription
+                .lifecycle
+                .allowance_size
                 .map_or(0, |size| size.saturating_add(PAID_BASIS)),
         })
     }
@@ -180,7 +183,9 @@ impl Allowances {
     }
 
     fn largest_paid_basis(&self, usage: &RecentUsage) -> u64 {
-        (self.paid_basis.max(usage.paid_basis)).max(self.granted_basis)
+        self.paid_basis
+            .max(usage.paid_basis)
+            .max(self.granted_basis)
     }
 }
 

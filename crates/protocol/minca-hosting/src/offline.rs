@@ -111,7 +111,10 @@ impl<'a> OfflineTariff<'a> {
             }
             quota => quota.unwrap_or(0),
         };
-        let hosted = (usage.passed.iter()).filter(|space| space.state == PassState::Hosted);
+        let hosted = usage
+            .passed
+            .iter()
+            .filter(|space| space.state == PassState::Hosted);
         let online = hosted.filter(|space| !limits.is_unpaid(space));
         let online_bytes: u64 = online.map(|space| limits.counted_bytes(space)).sum();
         OfflineTariff {
@@ -119,7 +122,10 @@ impl<'a> OfflineTariff<'a> {
             policy,
             free_bytes: allowance.saturating_sub(online_bytes),
             lasting_free_bytes: quota.unwrap_or(0).saturating_sub(online_bytes),
-            passes: (usage.passed.iter().filter(|_| subscription.carry.is_some()))
+            passes: usage
+                .passed
+                .iter()
+                .filter(|_| subscription.carry.is_some())
                 .map(|space| space.space)
                 .collect(),
             ended_at,
@@ -166,7 +172,9 @@ impl<'a> OfflineTariff<'a> {
             .fold(posting.event.amount(), |sum, entry| {
                 sum + entry.event.amount()
             });
-        (self.policy.pricing).is_some_and(|pricing| Money::ZERO - deducted <= pricing.min_payment)
+        self.policy
+            .pricing
+            .is_some_and(|pricing| Money::ZERO - deducted <= pricing.min_payment)
     }
 
     /// Whether the balance, after a further `payment`, covers `spaces` now without an overdraft.
@@ -183,7 +191,9 @@ impl<'a> OfflineTariff<'a> {
             |ending: Ending| space.offline_at > ending.at.saturating_add(PAUSE_SECONDS);
         let has_free_plan = self.policy.free_tier_for(&subscription.id).is_some();
         self.passes.contains(&space.space)
-            && (subscription.lifecycle.ending())
+            && subscription
+                .lifecycle
+                .ending()
                 .is_some_and(|ending| has_free_plan || is_foreign(ending))
     }
 
@@ -242,7 +252,9 @@ impl<'a> OfflineTariff<'a> {
         } else {
             charge < NEGLIGIBLE
         };
-        let amount = (self.subscription).projected_amount(self.policy, at, self.now);
+        let amount = self
+            .subscription
+            .projected_amount(self.policy, at, self.now);
         Some(charge - amount).filter(|missing| !is_free && *missing >= Money::ZERO)
     }
 
@@ -290,7 +302,9 @@ impl<'a> OfflineTariff<'a> {
             let end = at.min(self.end(space));
             // The provider may give up at any time, so a quote does not count on it.
             let collected = collection.map_or(0, |period| {
-                (end.min(period.until).min(self.now)).saturating_sub(since.max(period.from))
+                end.min(period.until)
+                    .min(self.now)
+                    .saturating_sub(since.max(period.from))
             });
             let waived = rate.min(free_rate);
             let seconds = end.saturating_sub(since);
@@ -308,7 +322,9 @@ impl<'a> OfflineTariff<'a> {
         let date = self.policy.deletion_date(space.since.min(self.now));
         let until = match self.policy.closing.withdrawn_at() {
             0 => space.until,
-            at => (space.until).min(space.since.max(at).saturating_add(AFTER_CLOSING_SECONDS)),
+            at => space
+                .until
+                .min(space.since.max(at).saturating_add(AFTER_CLOSING_SECONDS)),
         };
         until.max(date.saturating_add(STATED_DAY_SECONDS))
     }

@@ -127,7 +127,9 @@ impl Limits {
     /// only if all have.
     pub fn new(subscriptions: &[Subscription], policy: &Policy, now: u64) -> Limits {
         let is_any_served = subscriptions.iter().any(Subscription::is_served);
-        let counted = (subscriptions.iter()).filter(|each| each.is_served() || !is_any_served);
+        let counted = subscriptions
+            .iter()
+            .filter(|each| each.is_served() || !is_any_served);
         let mut quotas = counted.clone().map(|each| each.quota(policy, now));
         let mut plans = counted.map(|each| each.plan(policy, now));
         let is_free_plan = plans.clone().all(|plan| plan == Some(Plan::Free));
@@ -243,7 +245,8 @@ impl QuotaReport {
                 && limits.is_unpaid(space)
                 && !excess.contains(&space.space)
         };
-        let unpaid = (requested.iter())
+        let unpaid = requested
+            .iter()
             .filter(|space| space.state != PassState::Waiting && is_unpaid(space));
         bytes = bytes.saturating_sub(unpaid.fold(0, add));
 

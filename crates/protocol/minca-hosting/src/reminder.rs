@@ -342,7 +342,8 @@ impl Progress {
 
     /// Whether mails have bounced for days, so that only final warnings are still attempted.
     pub fn is_unreachable(&self) -> bool {
-        (self.bounces).is_some_and(|(first, last)| last.saturating_sub(first) >= MAX_BOUNCE_SECONDS)
+        self.bounces
+            .is_some_and(|(first, last)| last.saturating_sub(first) >= MAX_BOUNCE_SECONDS)
     }
 
     /// The next action at `now`, for a subscription that stores `bytes`. If several mails are due,
@@ -459,7 +460,7 @@ impl Progress {
         let failure = lifecycle
             .failed_payment(now)
             .filter(|failure| takes_money && Some(failure.at) > self.failed_at);
-        let rise = (policy.price_changes.announced).filter(|rise| {
+        let rise = policy.price_changes.announced.filter(|rise| {
             self.rise_at != Some(rise.at) && rise.affects(subscription, bytes, policy)
         });
         let actions = || self.new_actions(lifecycle, now);
@@ -540,7 +541,8 @@ impl Progress {
             failed_at: failure.map(|failure| failure.at).or(self.failed_at),
             rise_at: rise.map(|rise| rise.at).or(self.rise_at),
             closes_at,
-            known_actions: (lifecycle.completed_actions(now))
+            known_actions: lifecycle
+                .completed_actions(now)
                 .map(|action| action.key().to_owned())
                 .collect(),
             is_unannounced: false,
@@ -614,9 +616,14 @@ impl Progress {
 
     /// The warning about `notice`, or about one with the same cause whose end has since moved.
     fn told_of(&self, notice: &Notice, open: &[Notice]) -> Option<(Notice, Urgency)> {
-        let same_cause = (self.warnings.iter()).filter(|(told, _)| told.cause == notice.cause);
+        let same_cause = self
+            .warnings
+            .iter()
+            .filter(|(told, _)| told.cause == notice.cause);
         let has_moved = |told: &Notice| !open.iter().any(|open| open.covers(told.ending()));
-        let exact = (same_cause.clone()).find(|(told, _)| told.covers(notice.ending()));
+        let exact = same_cause
+            .clone()
+            .find(|(told, _)| told.covers(notice.ending()));
         exact
             .or_else(|| same_cause.clone().find(|(told, _)| has_moved(told)))
             .copied()
@@ -643,7 +650,9 @@ fn is_closer(notice: &Notice, told: &Notice) -> bool {
 /// When the paid time ends. `None` if there never was any, or if nobody needs to pay.
 fn runs_out_at(subscription: &Subscription, policy: &Policy, now: u64) -> Option<u64> {
     let projection = subscription.project(policy, now);
-    let end = (projection.lapses_at).or_else(|| projection.quota_applies_at(u64::MAX, policy));
+    let end = projection
+        .lapses_at
+        .or_else(|| projection.quota_applies_at(u64::MAX, policy));
     let renewed_until = end.and_then(|end| projection.renewed_until(end));
     let lifecycle = &subscription.lifecycle;
     let is_exempt = policy.is_free

@@ -83,7 +83,8 @@ impl Usage {
     /// Applies `limits`, and the quota notice if it has ended at `now`.
     pub fn evaluate(&self, limits: &Limits, now: u64) -> QuotaReport {
         let limits = Limits {
-            has_notice_ended: (self.notice)
+            has_notice_ended: self
+                .notice
                 .is_some_and(|notice| notice.until.max(limits.spared_until) <= now),
             ..*limits
         };
@@ -225,7 +226,9 @@ impl Outlook<'_> {
         let moves_at = [projection.runs_out_at, policy.spares_until()];
         deadlines.extend(moves_at.into_iter().filter(|at| *at > clocks.now));
 
-        let limits = (self.idleness().into_iter())
+        let limits = self
+            .idleness()
+            .into_iter()
             .chain(self.quota(&projection))
             .chain(self.shared_spaces())
             .filter(|limit| policy.free_tier_at(limit.at).is_some())
@@ -314,7 +317,11 @@ impl Outlook<'_> {
             *limit == BlockingLimit::Bytes && usage.hosted_space(space).is_some()
         };
         let cause = Cause::Quota;
-        (report.withheld.iter().any(is_lost)).then_some(Ending { cause, at })
+        report
+            .withheld
+            .iter()
+            .any(is_lost)
+            .then_some(Ending { cause, at })
     }
 
     /// When the shared-space limit will withhold each space that is hosted now.

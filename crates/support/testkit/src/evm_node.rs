@@ -325,7 +325,9 @@ async fn forward(
     let parameter = &request["params"][0];
     let header = quantity(parameter);
     let from = quantity(&parameter["fromBlock"]);
-    let distance = (quantity(&parameter["toBlock"]).zip(from)).map(|(to, from)| to - from);
+    let distance = quantity(&parameter["toBlock"])
+        .zip(from)
+        .map(|(to, from)| to - from);
 
     match fault {
         Some(NodeFault::Unavailable) => return Err(StatusCode::INTERNAL_SERVER_ERROR),

@@ -169,7 +169,9 @@ impl FileClient {
             _ => return,
         };
         let is_addressee = |file: &File| {
-            (file.request.as_ref()).is_some_and(|request| request.fetch.is_for(id, &hash))
+            file.request
+                .as_ref()
+                .is_some_and(|request| request.fetch.is_for(id, &hash))
         };
         let Some(index) = self.files.iter().position(is_addressee) else {
             return;

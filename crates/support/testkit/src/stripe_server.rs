@@ -486,7 +486,10 @@ impl Account {
 
     /// Stores an object's current state, and returns it with its creation time.
     fn store(&mut self, mut object: Value) -> Value {
-        let index = (self.objects.iter()).rposition(|known| known["id"] == object["id"]);
+        let index = self
+            .objects
+            .iter()
+            .rposition(|known| known["id"] == object["id"]);
         if object["object"] != "refund" {
             object["livemode"] = json!(false);
         }

@@ -95,7 +95,9 @@ pub(super) fn explain_warning(notice: &HostNotice) -> String {
 
 fn remedy(notice: &HostNotice) -> String {
     let url = &notice.origin;
-    let space = (notice.space).map_or(String::new(), |space| format!(" --space {space}"));
+    let space = notice
+        .space
+        .map_or(String::new(), |space| format!(" --space {space}"));
 
     let (cause, spaces) = match &notice.warning {
         Warning::Ending(stated) => (stated.notice.cause, stated.spaces.clone()),

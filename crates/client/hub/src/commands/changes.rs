@@ -169,8 +169,11 @@ impl fmt::Display for CheckoutReport {
             writeln!(f, "Kept {changes}{sync}:")?;
             list_changes(f, &self.unrecorded)?;
         }
-        let has =
-            |kinds: &[&str]| (self.unrecorded.iter()).any(|change| kinds.contains(&change.kind()));
+        let has = |kinds: &[&str]| {
+            self.unrecorded
+                .iter()
+                .any(|change| kinds.contains(&change.kind()))
+        };
         // A restore records, which is not possible while the files are pinned.
         if has(&["deleted"]) && !self.pinned {
             writeln!(f, "`hub restore PATH` brings back a deleted path.")?;

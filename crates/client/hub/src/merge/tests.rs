@@ -76,7 +76,9 @@ impl Device {
             }
         }
         self.own_lines.push('\n');
-        self.text = (self.text).replace(&old, &section(self.number, &self.own_lines));
+        self.text = self
+            .text
+            .replace(&old, &section(self.number, &self.own_lines));
     }
 
     fn write(&mut self, base: &Tree, file: NodeId, blob: BlobId, replaces: Vec<BlobId>) -> Tree {
@@ -211,7 +213,8 @@ fn simulate(seed: u64) {
             device.checkout(file, &contents, true);
         }
     }
-    let expected: String = (devices.iter())
+    let expected: String = devices
+        .iter()
         .map(|device| section(device.number, &device.own_lines))
         .collect();
     for device in &devices {

@@ -338,7 +338,10 @@ impl<'a> LineTable<'a> {
                     continue;
                 };
                 let source = changes.partition_point(|other| other.base.end <= origin);
-                if (changes.get(source)).is_some_and(|other| other.base.contains(&origin)) {
+                if changes
+                    .get(source)
+                    .is_some_and(|other| other.base.contains(&origin))
+                {
                     links.entry(source).or_default().push(target);
                     links.entry(target).or_default().push(source);
                 }

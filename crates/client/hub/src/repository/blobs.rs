@@ -56,7 +56,10 @@ impl Blobs<'_> {
         let node = self.tree.node(op.node());
         let is_plain_edit = op.content().is_some()
             && node.is_some_and(|node| node.kind == Kind::File && !is_ignore_file(node.name));
-        let ledger = || (self.ledger).get_or_init(|| self.store.ledger(self.reader.replica()));
+        let ledger = || {
+            self.ledger
+                .get_or_init(|| self.store.ledger(self.reader.replica()))
+        };
         self.is_own_creation(op.id) && (is_plain_edit || !ledger().is_transfer(op.id.replica))
     }
 

@@ -162,7 +162,8 @@ impl Describer<'_> {
 
         let show_op = |op: OpId| format!("hub show {}", short_id(&op.into()));
         let sides = ["current side", "other side"].into_iter();
-        let mut show: Vec<_> = (sides.zip(conflict.kind.ops()))
+        let mut show: Vec<_> = sides
+            .zip(conflict.kind.ops())
             .map(|(side, op)| step(side, show_op(op)))
             .collect();
 

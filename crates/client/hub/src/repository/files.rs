@@ -35,7 +35,9 @@ pub(crate) fn files_where(
     store: &Store,
     is_selected: impl Fn(&BlobId) -> bool,
 ) -> Vec<UnsentFile> {
-    let nodes = (tree.nodes()).filter(|node| node.live && is_selected(&node.blob));
+    let nodes = tree
+        .nodes()
+        .filter(|node| node.live && is_selected(&node.blob));
     let files = nodes.filter_map(|node| {
         Some(UnsentFile {
             path: tree.path(node.id)?,

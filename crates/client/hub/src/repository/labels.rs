@@ -49,7 +49,10 @@ pub(crate) fn resolve_version(repository: &Repository, name: &str) -> Result<Fro
         .summary
         .iter()
         .flat_map(|last| &last.past_versions);
-    let others = (repository.store.batches().map(|batch| batch.base()))
+    let others = repository
+        .store
+        .batches()
+        .map(|batch| batch.base())
         .chain([repository.store.head(), repository.index.base()])
         .chain(past)
         .cloned()

@@ -345,7 +345,8 @@ fn retained_ops(location: &Location, summary: Option<&Summary>) -> Vec<OpId> {
     });
     // The commands that use checkpoints and refs report a damaged file.
     let private = load_private_labels(location).unwrap_or_default();
-    let versions = (targets.map(|target| target.version))
+    let versions = targets
+        .map(|target| target.version)
         .chain(past)
         .chain(private.versions().cloned());
     versions.flat_map(|version| version.to_vec()).collect()

@@ -163,7 +163,9 @@ impl Repository {
         let worktree = self.login.location.worktree();
         if options.scope.is_all() {
             for path in worktree.recover_late_writes(&self.index)? {
-                (self.login.notices).warn(format!("kept an unrecorded edit as {path:?}"));
+                self.login
+                    .notices
+                    .warn(format!("kept an unrecorded edit as {path:?}"));
             }
         }
         let accepted = options.confirm_deletions.then(|| {
@@ -287,8 +289,10 @@ impl Repository {
 
     /// Returns the directories in which a checkout of head would write an ignore file.
     fn directories_awaiting_rules(&mut self) -> Result<HashSet<String>> {
-        let awaits_content =
-            (self.index.unmaterialized()).any(|(_, reason)| reason == Reason::NotDownloaded);
+        let awaits_content = self
+            .index
+            .unmaterialized()
+            .any(|(_, reason)| reason == Reason::NotDownloaded);
         if self.index.base() == self.store.head() && !awaits_content {
             return Ok(HashSet::new());
         }

@@ -30,7 +30,9 @@ pub(super) fn restore_own_links(
 
     let named: HashSet<&str> = scope.named().collect();
     let reasons = [UnsafeLink, IgnoredLink, OwnLink, LinksUnsupported];
-    let unwritten: Vec<(String, Reason)> = (repository.index().unmaterialized())
+    let unwritten: Vec<(String, Reason)> = repository
+        .index()
+        .unmaterialized()
         .filter(|(path, reason)| scope.contains(path) && reasons.contains(reason))
         .map(|(path, reason)| (path.to_owned(), reason))
         .collect();
@@ -84,7 +86,9 @@ fn write_link(
         )));
     }
 
-    let written = (repository.worktree()).write_own_link(repository.index(), path, &target)?;
+    let written = repository
+        .worktree()
+        .write_own_link(repository.index(), path, &target)?;
     let text = String::from_utf8_lossy(&target).into_owned();
     Ok(written.map(|()| text).map_err(|reason| reason.to_string()))
 }

@@ -79,7 +79,9 @@ impl PackFile {
         let files = replica.sync_mut().files_mut();
         let id = self.reference().id;
         Ok(files.has_chunk(&id, index)?
-            && (files.chunk_list(&id)?).is_some_and(|list| list.size() == self.size))
+            && files
+                .chunk_list(&id)?
+                .is_some_and(|list| list.size() == self.size))
     }
 
     /// Returns whether a host has confirmed that it stores the pack.

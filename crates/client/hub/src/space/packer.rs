@@ -98,7 +98,9 @@ impl Packer {
         size: u64,
     ) -> Result<BlobId, SpaceError> {
         let mut head = Vec::with_capacity(size.min(MAX_BLOCK_SIZE as u64) as usize + 1);
-        (content.take(MAX_BLOCK_SIZE as u64 + 1)).read_to_end(&mut head)?;
+        content
+            .take(MAX_BLOCK_SIZE as u64 + 1)
+            .read_to_end(&mut head)?;
         if head.len() > MAX_BLOCK_SIZE {
             return self.add_large(reader, &mut head.chain(content), size);
         }
@@ -228,7 +230,11 @@ impl Packer {
                 .iter()
                 .filter_map(|&at| self.packs[at as usize].take());
             for file in written {
-                (reader.replica.sync_mut().files_mut()).remove(&file.reference().id)?;
+                reader
+                    .replica
+                    .sync_mut()
+                    .files_mut()
+                    .remove(&file.reference().id)?;
             }
         }
         Err(error)

@@ -153,7 +153,12 @@ impl Store {
     /// working directory nor any needed batch refers to.
     pub(super) fn has_unneeded_batches(&self, replica: &Replica) -> bool {
         let batches = &self.state.batches;
-        let withdrawn = || (batches.values().filter(|batch| !batch.is_in_head)).map(Batch::id);
+        let withdrawn = || {
+            batches
+                .values()
+                .filter(|batch| !batch.is_in_head)
+                .map(Batch::id)
+        };
         let mut roots = self.required_batches();
         roots.extend(withdrawn().filter(|id| is_from_account(replica, *id)));
         let needed = closure(roots, |id| batches.get(id).map_or(&[], |batch| &batch.deps));
@@ -436,7 +441,11 @@ fn assemble(
 
     let ops = manifest.decode_ops(replica_id)?;
     manifest.check_blocks(record.inline.len())?;
-    if !(manifest.packs.iter()).all(|pack| attached.contains(&pack.reference())) {
+    if !manifest
+        .packs
+        .iter()
+        .all(|pack| attached.contains(&pack.reference()))
+    {
         return Err(Defect::UnattachedPack);
     }
     if matches!(&manifest.label, Some(Label::Move(record)) if record.stamp.replica != replica_id) {

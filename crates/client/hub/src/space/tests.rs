@@ -249,7 +249,8 @@ impl Peer {
     fn summary(&mut self) -> impl PartialEq + std::fmt::Debug + use<> {
         let files = self.files();
         let store = &self.store;
-        let batches: Vec<_> = (store.batches())
+        let batches: Vec<_> = store
+            .batches()
             .map(|batch| (batch.id(), batch.is_standing(), batch.is_in_head()))
             .collect();
         let frontiers = (store.head().clone(), store.history().frontier());
@@ -519,7 +520,10 @@ fn a_damaged_pack_that_no_host_has_confirmed_is_kept() {
     let pack = file_refs(&a.record(&[("a", &content)])[0])[0];
     let path = directory.join(pack.id.to_string());
     fs::write(&path, noise(2, pack.size as usize)).unwrap();
-    let result = (a.store.reader(&mut a.replica)).read(&BlobId::of(&content), &mut io::sink());
+    let result = a
+        .store
+        .reader(&mut a.replica)
+        .read(&BlobId::of(&content), &mut io::sink());
     assert!(matches!(result, Err(SpaceError::DamagedPack(_))) && path.exists());
 }
 
@@ -694,7 +698,9 @@ fn a_copied_device_rescues_both_branches_and_their_labels() {
     copy.record(&[("copy", &noise(2, 40_000))]);
     let mut label = checkpoint(copy.store.head());
     label.author = checkpoint_author(&founder.account());
-    (copy.store.publish_checkpoint(&mut copy.replica, &label)).unwrap();
+    copy.store
+        .publish_checkpoint(&mut copy.replica, &label)
+        .unwrap();
     founder.pull_versions(&original);
     founder.pull_versions(&copy);
     founder.replica.maintain(now()).unwrap();
@@ -775,7 +781,8 @@ fn a_revoked_device_is_rescued_only_on_request() {
 fn a_ref_survives_the_withdrawal_of_a_move_that_it_supersedes() {
     let [mut founder, mut removed] = Peer::group();
     let publish = |peer: &mut Peer, target: &Frontier| {
-        (peer.store).publish_ref(&mut peer.replica, "main", Some(target))
+        peer.store
+            .publish_ref(&mut peer.replica, "main", Some(target))
     };
     publish(&mut removed, &Frontier::default()).unwrap();
     founder.pull(&mut removed);
@@ -875,7 +882,9 @@ fn hostile_batches_are_excluded_without_blocking_others() {
         ),
     ];
     let mut expected: BTreeMap<RecordId, Defect> = BTreeMap::new();
-    let cases = (invalid_ops.map(|(manifest, defect)| (manifest, &b""[..], defect))).into_iter();
+    let cases = invalid_ops
+        .map(|(manifest, defect)| (manifest, &b""[..], defect))
+        .into_iter();
     let cases = cases.chain(invalid_blobs.map(|(m, inline)| (m, inline, Defect::InvalidBlob)));
     for (salt, (manifest, inline, defect)) in (0..).zip(cases) {
         expected.insert(hostile.forge(salt, &manifest, inline).id().into(), defect);

@@ -59,7 +59,9 @@ pub(crate) async fn evict_excluded(repository: &mut Repository) -> Result<Evicti
             (!own.contains(pack), KeepReason::OtherDirectory),
             (needed.contains(pack), KeepReason::OtherContents),
         ];
-        (reasons.into_iter()).find_map(|(applies, reason)| applies.then_some(reason))
+        reasons
+            .into_iter()
+            .find_map(|(applies, reason)| applies.then_some(reason))
     };
 
     let packs = repository.store.packs_of(&excluded);

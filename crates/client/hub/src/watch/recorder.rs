@@ -224,7 +224,8 @@ impl Recorder {
         recording: &mut Recording,
         started: Instant,
     ) {
-        (self.new_directories).note_recording(&recording.new_directories, started);
+        self.new_directories
+            .note_recording(&recording.new_directories, started);
         self.awaits_rules_since = recording
             .awaits_rules
             .then(|| self.awaits_rules_since.unwrap_or(started));

@@ -35,7 +35,10 @@ impl<'a> Usage<'a> {
 
     fn is_held(&self, cursor: &mut Cursor, path: &str) -> bool {
         let writers = self.writers.get_or_init(OpenFiles::writers);
-        cursor.is_locked(path) || (cursor.metadata(path)).is_ok_and(|file| writers.contains(&file))
+        cursor.is_locked(path)
+            || cursor
+                .metadata(path)
+                .is_ok_and(|file| writers.contains(&file))
     }
 
     /// Whether `path` has a marker, and may have been open within [`MARKER_WAIT`].
@@ -62,7 +65,9 @@ impl<'a> Usage<'a> {
         if !*is_closed || marked_at > *until {
             *until = marked_at.max(modified(split(path).0)).max(*until);
         }
-        let is_read = (cursor.metadata(path)).is_ok_and(|at| OpenFiles::readers().contains(&at));
+        let is_read = cursor
+            .metadata(path)
+            .is_ok_and(|at| OpenFiles::readers().contains(&at));
         *is_closed = !is_read && !self.is_held(cursor, path);
         // Rounding spares most writes of the cache.
         let latest = now.next_multiple_of(5);

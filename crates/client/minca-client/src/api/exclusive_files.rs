@@ -139,6 +139,13 @@ impl Hosts<'_> {
 pub fn is_guest_at(entry: &SpaceEntry, replica: &Replica, node: &str) -> bool {
     let account = replica.device().account().did().to_string();
     let state = replica.gatekeeper().history().current();
-    let is_founder = (state.founders.iter()).any(|founder| founder.as_str() == Some(&account));
-    !is_founder && (entry.invited_nodes.iter()).any(|invited| is_same_node(invited, node))
+    let is_founder = state
+        .founders
+        .iter()
+        .any(|founder| founder.as_str() == Some(&account));
+    !is_founder
+        && entry
+            .invited_nodes
+            .iter()
+            .any(|invited| is_same_node(invited, node))
 }

@@ -93,14 +93,20 @@ pub(super) async fn show(
     let uncredited = store
         .milestone(store::Milestone::UncreditedPayments)
         .await?;
-    let has_provider = (admin.service.as_ref()).is_some_and(|service| service.provider().is_some());
+    let has_provider = admin
+        .service
+        .as_ref()
+        .is_some_and(|service| service.provider().is_some());
 
     let phases = store.restore_phases().await?;
     let overview = OverviewPage {
         layout,
         coming_changes,
         has_subscriptions: admin.service.is_some(),
-        charges: (admin.service.as_ref()).is_some_and(|service| !service.policy().is_free),
+        charges: admin
+            .service
+            .as_ref()
+            .is_some_and(|service| !service.policy().is_free),
         is_cluster: !matches!(&cluster.workers[..], [only] if only.address.is_none()),
         free_disk: status.data.as_deref().and_then(free_disk),
         findings: host_findings(&status, &cluster),

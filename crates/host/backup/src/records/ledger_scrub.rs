@@ -68,7 +68,9 @@ impl LedgerListing {
                 self.is_intact(name)
             }
         };
-        let intact: Hashes = (self.objects.iter())
+        let intact: Hashes = self
+            .objects
+            .iter()
             .filter(|(name, _)| is_intact(name))
             .map(|(_, object)| *object)
             .collect();
@@ -105,10 +107,12 @@ impl RecordPass {
             let is_row_intact = state.is_some_and(|state| {
                 state.pending.is_none() && matches!(state.row, Row::Present(_))
             });
-            let is_full = (self.schedule())
+            let is_full = self
+                .schedule()
                 .is_none_or(|scrub| is_full_scrub(ledger.to_string().as_bytes(), scrub));
-            let is_backup_intact =
-                (listings.get(&ledger)).is_some_and(|listing| listing.is_intact(&name));
+            let is_backup_intact = listings
+                .get(&ledger)
+                .is_some_and(|listing| listing.is_intact(&name));
             if is_full || !is_row_intact || !is_backup_intact {
                 selected.push(id.clone());
                 names.entry(ledger).or_default().push(name);
@@ -141,13 +145,16 @@ impl RecordPass {
         ids: &[String],
     ) -> Result<HashMap<SubscriptionId, LedgerListing>, BackupError> {
         let open = self.open_ledger.take();
-        let mut ledgers: Vec<_> = (ids.iter())
+        let mut ledgers: Vec<_> = ids
+            .iter()
             .filter_map(|id| Some(LedgerEntries::parse_id(id)?.0))
             .filter(|ledger| open.as_ref().is_none_or(|open| open.id != *ledger))
             .collect();
         ledgers.dedup();
 
-        let reads = (ledgers.into_iter()).map(|id| LedgerListing::read(records, id).boxed());
+        let reads = ledgers
+            .into_iter()
+            .map(|id| LedgerListing::read(records, id).boxed());
         let listings = try_run_all(reads.collect(), self.concurrency::<LedgerEntries>()).await?;
         let listings = listings.into_iter().chain(open);
         Ok(listings.map(|listing| (listing.id, listing)).collect())

@@ -216,7 +216,9 @@ impl<'a> Scrubber<'a> {
                     if turn.is_none() {
                         turn = resources.admit_space(&row).await;
                     }
-                    let position = (self.changes.as_ref())
+                    let position = self
+                        .changes
+                        .as_ref()
                         .map_or(position, |changes| changes.next_position(position));
                     total.append(self.confirmed_step(position, &row).await?);
                 }
@@ -342,7 +344,9 @@ impl<'a> Scrubber<'a> {
             return Ok(None);
         };
         let failed = self.store.next_segment(self.space, (writer, counter));
-        Ok((failed.await?).map(|row| ScrubPosition::Segments(row.writer, row.counter + 1)))
+        Ok(failed
+            .await?
+            .map(|row| ScrubPosition::Segments(row.writer, row.counter + 1)))
     }
 
     /// Runs the check at `position`. Returns the next position within the same phase (variant), or

@@ -61,7 +61,9 @@ impl Survey {
     pub fn listing(&self, previous: &SpaceListing) -> SpaceListing {
         let previous = Hashes::decode(&previous.fingerprints);
         let fingerprints: Hashes = self.objects.iter().map(|(_, object)| *object).collect();
-        let unchanged: Hashes = (self.objects.iter())
+        let unchanged: Hashes = self
+            .objects
+            .iter()
             .filter(|(_, object)| previous.contains(*object))
             .map(|(key, _)| *key)
             .collect();

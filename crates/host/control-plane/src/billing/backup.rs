@@ -91,7 +91,11 @@ impl RecordBackups<'_> {
     pub async fn back_up(&self, id: &SubscriptionId) -> Result<(), Error> {
         with_timeout(Box::pin(async {
             let key = RecordKey::subscription(id);
-            if (self.store.pending_backup(&key).await?).is_some_and(|pending| !pending.is_deletion)
+            if self
+                .store
+                .pending_backup(&key)
+                .await?
+                .is_some_and(|pending| !pending.is_deletion)
             {
                 self.back_up_record(&key).await?;
             }

@@ -554,7 +554,8 @@ impl Cashier {
             Ok::<_, StoreError>(is_new)
         };
 
-        let is_new = (record.await)
+        let is_new = record
+            .await
             .inspect_err(|error| tracing::warn!(%error, "could not record a payment event"))?;
         // Back up a duplicate too, because the webhook's first delivery may have failed at this
         // step.

@@ -325,7 +325,10 @@ impl Ledgers<'_> {
         usage
             .passed
             .retain(|passed| !paid_elsewhere.contains(&passed.space));
-        if (subscription.referrer_id()).is_some_and(|space| paid_elsewhere.contains(&space)) {
+        if subscription
+            .referrer_id()
+            .is_some_and(|space| paid_elsewhere.contains(&space))
+        {
             usage.carry_space_bytes = 0;
         }
 

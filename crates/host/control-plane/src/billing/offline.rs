@@ -356,7 +356,10 @@ impl OfflineCharges<'_> {
             let mut paid = after_payment(subscription, quote, payment, now);
             let mut attached = others.clone();
             attached.push(paid.clone());
-            let is_pool_paid = (paid.lifecycle.pool).is_some_and(|pool| pool.paid_until > now);
+            let is_pool_paid = paid
+                .lifecycle
+                .pool
+                .is_some_and(|pool| pool.paid_until > now);
             paid.lifecycle.pool = Pool::of(&attached, &policy, now).filter(|_| is_pool_paid);
             let limits = Limits::new(&attached, &policy, now);
             let tariff = OfflineTariff::new(&paid, &policy, &usage, &limits);

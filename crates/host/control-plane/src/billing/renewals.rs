@@ -233,7 +233,8 @@ impl Payments<'_> {
                 self.ledgers
                     .update_lifecycle(id, |lifecycle| {
                         let renewals = lifecycle.renewals.iter_mut();
-                        (renewals.filter(|stored| stored.id == renewal.id))
+                        renewals
+                            .filter(|stored| stored.id == renewal.id)
                             .for_each(|stored| stored.is_paused = is_paused);
                         lifecycle
                             .paused_renewals

@@ -374,7 +374,9 @@ impl Reviewer<'_> {
         let mut review = QuotaReview::decide(&measured.usage, &measured.limits, tier, clocks);
         if !self.policy.is_price_known() {
             review.notice.take_if(|_| measured.usage.notice.is_none());
-            (review.changes).retain(|(_, change)| !matches!(change, PassChange::Withhold { .. }));
+            review
+                .changes
+                .retain(|(_, change)| !matches!(change, PassChange::Withhold { .. }));
         }
         let purpose = Purpose::UseSubscription(subscription.id);
         // Anyone with an invite to a space can attach that space as a carry space in its founder's

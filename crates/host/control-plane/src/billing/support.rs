@@ -98,7 +98,9 @@ impl SubscriptionService {
     pub async fn back_up_removed_addresses(&self) -> Result<(), Error> {
         let mut last = RecordKey::new(RecordKind::Recipient, "");
         loop {
-            let page = (self.store).pending_backups(Some(&last), PAGE_SIZE, BackupFilter::All);
+            let page = self
+                .store
+                .pending_backups(Some(&last), PAGE_SIZE, BackupFilter::All);
             let mut page = page.await?;
             page.retain(|pending| pending.key.kind == RecordKind::Recipient);
             for pending in page.iter().filter(|pending| pending.is_deletion) {

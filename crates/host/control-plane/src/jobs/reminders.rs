@@ -262,7 +262,9 @@ impl Reminders<'_> {
             next.seal(&id, self.secret)
         };
 
-        let payer = (subscription.as_ref()).map_or(recipient.subscription, Subscription::payer);
+        let payer = subscription
+            .as_ref()
+            .map_or(recipient.subscription, Subscription::payer);
         let hits = self.store.recent_usage(&payer).await?.hits;
         let measured = self.store.subscription_with_size(&payer);
         let bytes = measured.await?.map_or(0, |found| found.bytes);
@@ -295,7 +297,9 @@ impl Reminders<'_> {
                 self.backups.commit_to_dates(&subscription).await?;
                 let reader = recipient.progress.reader(&subscription.id);
                 let content = ReminderContent {
-                    actions: (self.new_actions(&recipient.progress, &subscription, now)).await?,
+                    actions: self
+                        .new_actions(&recipient.progress, &subscription, now)
+                        .await?,
                     ..Box::pin(self.content((&id, reader), reminder, &subscription, bytes, now))
                         .await?
                 };
@@ -422,7 +426,11 @@ impl Reminders<'_> {
         }
         let mut prices = Vec::new();
         if let Some(pricing) = policy.pricing {
-            prices.extend((price_lists.iter()).map(|list| list.paragraph(pricing.min_payment)));
+            prices.extend(
+                price_lists
+                    .iter()
+                    .map(|list| list.paragraph(pricing.min_payment)),
+            );
         }
 
         let query = || mail_query(&subscription.id, (recipient, reader), now, self.secret);

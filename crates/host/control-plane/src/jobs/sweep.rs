@@ -260,7 +260,11 @@ impl Sweep<'_> {
                 .max(before.payment_attempt(notice, clocks.now))
         };
         let subscription = &mut reviewed.subscription;
-        if (subscription.lifecycle.retention).wait_for_payment(attempt, clocks) {
+        if subscription
+            .lifecycle
+            .retention
+            .wait_for_payment(attempt, clocks)
+        {
             self.ledgers.save_subscription(subscription).await?;
             return Ok(());
         }
@@ -289,7 +293,11 @@ impl Sweep<'_> {
         let has_ended = due
             .iter()
             .any(|notice| ending.is_some_and(|at| notice.covers(at)));
-        if has_ended && (self.waits_for_pool(subscription, usage, pending, clocks)).await? {
+        if has_ended
+            && self
+                .waits_for_pool(subscription, usage, pending, clocks)
+                .await?
+        {
             return Ok(());
         }
         let is_idle = due.iter().any(|notice| notice.cause == Cause::Idle);
@@ -369,7 +377,9 @@ impl Sweep<'_> {
             })
         };
         let members = self.store.subscriptions_for(&carry.space).await?;
-        Ok((members.iter()).any(|other| other.id != subscription.id && is_kept(other)))
+        Ok(members
+            .iter()
+            .any(|other| other.id != subscription.id && is_kept(other)))
     }
 
     /// Deletes a subscription. Returns `false`, without deleting it, if it has changed since it was

@@ -237,7 +237,8 @@ impl ReminderContent<'_> {
         let amounts = stated.spaces.iter();
         let amounts = amounts.filter_map(|space| self.space_amounts.get(space).copied());
         let spaces = name_spaces(&stated.spaces);
-        (self.standing).describe_with_remedy(&stated.notice, &spaces, amounts.max(), u64::long_date)
+        self.standing
+            .describe_with_remedy(&stated.notice, &spaces, amounts.max(), u64::long_date)
     }
 
     /// The paragraph about the host's closing, if that is news.

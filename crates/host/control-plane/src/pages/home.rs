@@ -89,7 +89,10 @@ async fn home(State(site): State<Arc<Site>>, request: Request) -> Response {
             policy,
             example: example(policy),
             rise: describe_announced_rise(policy),
-            closing: (policy.closing.date()).map(|at| describe_closing(at, u64::long_date)),
+            closing: policy
+                .closing
+                .date()
+                .map(|at| describe_closing(at, u64::long_date)),
             price_text: site.settings.price_text(&site.in_force, &site.policy),
         };
         page(StatusCode::OK, &home)

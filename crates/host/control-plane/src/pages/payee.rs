@@ -150,7 +150,9 @@ impl Pages {
 
         let id = SubscriptionId::Space(space);
         Ok(is_over
-            && (service.policy()).allows_space(service.store.subscription(&id).await?.as_ref())
+            && service
+                .policy()
+                .allows_space(service.store.subscription(&id).await?.as_ref())
             && service.store.deleted_at(&id, now).await?.is_none())
     }
 

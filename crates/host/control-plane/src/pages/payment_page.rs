@@ -238,7 +238,10 @@ impl Pages {
         }
 
         let mut examples = Vec::new();
-        if (details.as_ref()).is_none_or(|details| details.estimates.is_empty()) {
+        if details
+            .as_ref()
+            .is_none_or(|details| details.estimates.is_empty())
+        {
             examples = prices.examples(chosen.unwrap_or(minimum));
         }
 
@@ -249,7 +252,10 @@ impl Pages {
         } else {
             public_amount
         };
-        let earlier = (link.amount.as_deref()).and_then(|text| Money::parse_typed(text).ok());
+        let earlier = link
+            .amount
+            .as_deref()
+            .and_then(|text| Money::parse_typed(text).ok());
         Ok(PaymentPage {
             host_name: &self.settings.name,
             contact: &self.settings.contact,

@@ -157,13 +157,17 @@ impl Pages {
             outlook,
             dates,
             cancelled: None,
-            balance: (policy.pricing).map(|_| subscription.ledger.balance().amount(now)),
+            balance: policy
+                .pricing
+                .map(|_| subscription.ledger.balance().amount(now)),
             price: PriceList::for_subscription(&policy, id)
                 .filter(|_| closes_at.is_none())
                 .map(|prices| prices.summary()),
             includes_tax: service.includes_tax(),
             pay_url: pay_url(id, standing.is_payable)?,
-            instructions: (self.cashier.manual_payment_instructions(id))
+            instructions: self
+                .cashier
+                .manual_payment_instructions(id)
                 .filter(|_| standing.is_payable),
             manage_url: service.manage_url(),
             spaces,

@@ -94,7 +94,9 @@ impl Sources {
     }
 
     pub(super) fn has_requests(&self, peer: PeerId) -> bool {
-        (self.sources.get(&peer)).is_some_and(|source| !source.requests.is_empty())
+        self.sources
+            .get(&peer)
+            .is_some_and(|source| !source.requests.is_empty())
     }
 
     /// Returns whether the peer is new.

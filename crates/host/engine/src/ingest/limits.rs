@@ -36,7 +36,9 @@ impl Ingest {
             return discarded;
         }
 
-        let deleted_keys: BTreeSet<_> = (outcomes.iter().flatten())
+        let deleted_keys: BTreeSet<_> = outcomes
+            .iter()
+            .flatten()
             .map(|validated| &validated.checked.version)
             .filter(|version| *room != StorageGrant::All && version.deleted())
             .map(|version| version.key())

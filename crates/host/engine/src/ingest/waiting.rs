@@ -320,7 +320,9 @@ impl WaitingSet {
         is_named: impl Fn(&WaitingRow) -> bool,
         is_by_former_member: impl Fn(&WaitingRow) -> bool,
     ) {
-        let promoted: Vec<_> = (self.shares.range(..=Owner::Unnamed))
+        let promoted: Vec<_> = self
+            .shares
+            .range(..=Owner::Unnamed)
             .flat_map(|(_, share)| share.eviction_order.values())
             .filter_map(|id| self.entries.get(id))
             .filter(|entry| is_named(&entry.row))

@@ -97,7 +97,9 @@ impl CpuLimiter {
     /// When the principal has budget again. May be in the past.
     pub(crate) fn free_at(&self, principal: &Principal) -> Millis {
         let throttled_until = self.throttled.get(&principal.cpu_account());
-        (self.budgets.free_at(principal)).max(throttled_until.copied().unwrap_or_default())
+        self.budgets
+            .free_at(principal)
+            .max(throttled_until.copied().unwrap_or_default())
     }
 
     /// Checks whether a message that causes work may be handled now. `is_change` is whether it has
@@ -131,8 +133,10 @@ impl CpuLimiter {
 
     /// Removes and returns the next queued peer that has budget again.
     pub(crate) fn dequeue(&mut self) -> Option<PeerId> {
-        let principal =
-            *(self.queues.keys()).find(|principal| self.free_at(principal) <= self.now)?;
+        let principal = *self
+            .queues
+            .keys()
+            .find(|principal| self.free_at(principal) <= self.now)?;
         let queue = self.queues.get_mut(&principal)?;
         let next = queue.pop_front();
         if queue.is_empty() {

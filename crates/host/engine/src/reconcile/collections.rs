@@ -64,7 +64,9 @@ impl Collections {
 
     /// The number of access changes.
     pub(super) fn access_changes(&self) -> u64 {
-        let sums = (ACCESS_COLLECTIONS.iter()).filter_map(|name| self.sum(name, Depth::Full));
+        let sums = ACCESS_COLLECTIONS
+            .iter()
+            .filter_map(|name| self.sum(name, Depth::Full));
         sums.map(|sum| sum.count()).sum()
     }
 

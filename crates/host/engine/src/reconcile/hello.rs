@@ -151,7 +151,9 @@ impl Hellos {
 
     fn update_format(&mut self, sets: &ItemSets, ingest: &Ingest) {
         let holds = ingest.filter().holds();
-        self.format = (self.listing).format(&self.interests, sets.collections(), holds);
+        self.format = self
+            .listing
+            .format(&self.interests, sets.collections(), holds);
         self.long_delay = match self.format {
             Format::Pages => HELLO_AFTER_COMMIT * self.weight(sets),
             Format::Whole | Format::Held | Format::Excerpt | Format::Silent => 0,
@@ -285,7 +287,10 @@ impl PeerSync {
             checks_files: hello.checks_files,
             reads_long_hellos: hello.extent.is_stated(),
         };
-        let shared = (hello.sums.keys()).filter(|name| ingest.filter().holds().includes(name));
+        let shared = hello
+            .sums
+            .keys()
+            .filter(|name| ingest.filter().holds().includes(name));
         hellos.listing.is_peer_over_limit = shared.count() > MAX_HELLO_COLLECTIONS;
         hellos.listing.knows_peer = true;
         // A ticket from before the peer's first hello may have made the host withhold its own.
@@ -295,7 +300,11 @@ impl PeerSync {
 
         // The sender of an excerpt sends its whole list once it has a hello from the host.
         let is_known = |name: &str| sets.has_collection(name);
-        let comparison = match (self.hellos.pages).add(hello, MAX_UNKNOWN_NAME_BYTES, is_known) {
+        let comparison = match self
+            .hellos
+            .pages
+            .add(hello, MAX_UNKNOWN_NAME_BYTES, is_known)
+        {
             Joined::Hello { hello, .. } => self.admit_hello(hello, has_input, io, sets, ingest),
             Joined::Pending | Joined::Incomplete => Comparison::NoDifferenceFound,
         };
@@ -351,7 +360,8 @@ impl PeerSync {
     ) -> Comparison {
         let now = io.now();
         let mut differing = sets.collections().differing(hello, ingest.filter().holds());
-        (self.refusals).on_hello(&differing, sets.collections().access_changes());
+        self.refusals
+            .on_hello(&differing, sets.collections().access_changes());
         let comparison = if differing.is_empty() {
             self.first_downloads.on_level();
             self.deliveries.on_level(now);
@@ -420,7 +430,9 @@ impl PeerSync {
         }
 
         let peer = &hellos.interests;
-        (hellos.listing).send(hellos.format, reply, peer, io, sets.collections(), ingest);
+        hellos
+            .listing
+            .send(hellos.format, reply, peer, io, sets.collections(), ingest);
         self.send_hello_pages(io, sets, ingest);
     }
 

@@ -50,7 +50,9 @@ impl Sessions {
 
     /// Whether a session for an access collection is active.
     pub(super) fn is_comparing_history(&self) -> bool {
-        (self.active.iter()).any(|session| is_history(session.collection()))
+        self.active
+            .iter()
+            .any(|session| is_history(session.collection()))
     }
 
     /// Whether a session for an access collection is active or queued.
@@ -175,8 +177,9 @@ impl PeerSync {
                 .any(|(_, name)| !offered.includes(name))
             || wanted.collections().any(is_system);
         // The queue has the `sys.*` collections first.
-        let unblocked =
-            (queued.iter()).take_while(|(_, name)| !is_system_pending || is_system(name));
+        let unblocked = queued
+            .iter()
+            .take_while(|(_, name)| !is_system_pending || is_system(name));
         let startable = unblocked.filter(|(_, name)| {
             !wanted.includes(name)
                 && !offered.includes(name)
@@ -302,7 +305,8 @@ impl PeerSync {
             self.offers.add_history(have, &collection);
         } else {
             let access_changes = sets.collections().access_changes();
-            (self.refusals).delay_repeats(&collection, &mut have, access_changes, io.now());
+            self.refusals
+                .delay_repeats(&collection, &mut have, access_changes, io.now());
             self.offers.add(have.into_iter().rev(), &collection);
         }
         // After a reversed session, a hello with differing sums would make the peer start another

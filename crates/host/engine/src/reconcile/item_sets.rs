@@ -112,7 +112,9 @@ impl ItemSets {
         // Under memory pressure, the items would be evicted before their use.
         if self.cache_limit > 0
             && let Some(run) = only_run(key, &self.collections)
-            && (self.get(key, now)).is_some_and(|items| items.loaded_runs().next().is_none())
+            && self
+                .get(key, now)
+                .is_some_and(|items| items.loaded_runs().next().is_none())
         {
             let all = 0..run.sum.count() as usize;
             self.wait(key, peer, &[all]);

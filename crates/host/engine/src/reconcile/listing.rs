@@ -153,7 +153,10 @@ impl Listing {
 
             hello.index += 1;
             if hello.after.is_none() {
-                self.unfinished = (self.queued.take()).map(|reply| Unfinished::new(reply, ingest));
+                self.unfinished = self
+                    .queued
+                    .take()
+                    .map(|reply| Unfinished::new(reply, ingest));
             }
         }
     }

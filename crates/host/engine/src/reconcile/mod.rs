@@ -152,7 +152,8 @@ impl PeerSync {
         if has_message && !is_gathering {
             self.offers.poll(io, reads, judge, &self.config);
         }
-        (self.slowed_wants).poll(io.is_backlogged(&self.config), io, reads);
+        self.slowed_wants
+            .poll(io.is_backlogged(&self.config), io, reads);
         let is_level = !is_ingesting && self.is_quiet();
         // A client that gets its answer counts as synced, so its waiting versions are stored first.
         if is_level && !ingest.is_retrying_for(io.id()) {

@@ -79,7 +79,9 @@ impl Offers {
 
     /// Like [`Offers::add`], for the access changes that an app lacks.
     pub(super) fn add_history(&mut self, ids: Vec<ContentId>, collection: &str) {
-        let new = (ids.into_iter()).filter(|id| self.ids.insert(*id, collection));
+        let new = ids
+            .into_iter()
+            .filter(|id| self.ids.insert(*id, collection));
         self.history.add(new);
     }
 
@@ -250,7 +252,11 @@ impl PeerSync {
         });
 
         let offers = &mut self.offers;
-        if (offers.reading.take_if(|source| *source == Source::History)).is_some() {
+        if offers
+            .reading
+            .take_if(|source| *source == Source::History)
+            .is_some()
+        {
             ids.truncate(read);
             offers.history.send(read, versions, io);
         } else {

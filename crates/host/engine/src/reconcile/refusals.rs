@@ -59,7 +59,10 @@ impl Refusals {
             *self = Refusals::default();
         } else if !self.collections.is_empty() {
             let differing: HashSet<&String> = differing.iter().collect();
-            for (name, _) in (self.collections).extract_if(|name, _| !differing.contains(name)) {
+            for (name, _) in self
+                .collections
+                .extract_if(|name, _| !differing.contains(name))
+            {
                 self.bytes -= ENTRY_BYTES + name.len();
             }
         }

@@ -213,7 +213,9 @@ impl PeerSync {
     ) -> bool {
         // The peer asks for the rest of a partial answer, so this request is not its last. Older
         // clients do not ask, and need not where the host's own sessions send the rest.
-        let is_partial = (versions.last()).is_some_and(|last| want.ids.last() != Some(&last.id));
+        let is_partial = versions
+            .last()
+            .is_some_and(|last| want.ids.last() != Some(&last.id));
         if is_partial && !ingest.filter().expects_discards() {
             return false;
         }

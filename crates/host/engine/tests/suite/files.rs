@@ -586,7 +586,9 @@ fn a_peer_is_asked_for_files_only_once_it_has_spoken() {
     fixture.advance(1_000);
     assert_eq!(fixture.serve(3, &[&file], intact), 0);
 
-    (fixture.host).receive_sync(3, crate::support::responder::hello(&[], true));
+    fixture
+        .host
+        .receive_sync(3, crate::support::responder::hello(&[], true));
     fixture.advance(1_000);
     assert!(fixture.serve(3, &[&file], intact) > 0);
 }

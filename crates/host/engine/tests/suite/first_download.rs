@@ -209,7 +209,9 @@ fn a_first_download_that_the_host_leads_takes_no_more_round_trips() {
             fixture.add_records(&format!("app.c{number}x"), records);
         }
         let requested = cost_of_download(&mut fixture);
-        (fixture.host).restart_expecting_discards(EngineConfig::default());
+        fixture
+            .host
+            .restart_expecting_discards(EngineConfig::default());
         let led = cost_of_download(&mut fixture);
 
         let case = format!("{collections} × {records}: {led:?} against {requested:?}");

@@ -80,7 +80,9 @@ impl Fixture {
                 version.insert("signature", text(&self.records[0], "signature"));
                 version
             }
-            Fate::Waiting => (self.device).write_with_seen(&draft, &[ContentId::of(b"missing")]),
+            Fate::Waiting => self
+                .device
+                .write_with_seen(&draft, &[ContentId::of(b"missing")]),
         }
     }
 

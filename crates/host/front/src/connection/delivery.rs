@@ -107,7 +107,10 @@ impl Delivery {
     ) -> Result<(), Disconnect> {
         apply_signals(&peer.permit.inbox, &mut self.relay);
         let relay = &mut self.relay;
-        let route = (self.route.as_ref()).filter(|_| relay.has_message_for_worker());
+        let route = self
+            .route
+            .as_ref()
+            .filter(|_| relay.has_message_for_worker());
         let answer_at = relay.next_answer_at().map(Instant::from_std);
         let until = answer_at.map_or(until, |at| at.min(until));
         let link = route.map(Route::link);
@@ -244,7 +247,10 @@ impl Delivery {
         let mut delays = RETRY_DELAYS.build();
         loop {
             let request = self.relay.request();
-            let answer = (self.shared.router).attach(&self.applicant, request, inbox, &caller);
+            let answer = self
+                .shared
+                .router
+                .attach(&self.applicant, request, inbox, &caller);
             let cause = match answer.await {
                 Ok(route) => return Ok(route),
                 Err(Refusal::Expired) => return Err(expired),
@@ -255,7 +261,9 @@ impl Delivery {
                 Err(refusal) if is_transient(refusal.code()) => expired,
                 Err(_) => return Err(Abandonment::Refused),
             };
-            let delay = (delays.next()).filter(|delay| Instant::now() + *delay < deadline);
+            let delay = delays
+                .next()
+                .filter(|delay| Instant::now() + *delay < deadline);
             sleep(delay.ok_or(cause)?).await;
         }
     }

@@ -304,7 +304,9 @@ impl SocketPermit {
     /// Adds the socket to its registry's memory budget.
     pub(crate) fn memory_share(&self) -> MemoryShare {
         let inbox = Arc::clone(&self.inbox);
-        (self.sockets.memory).share(self.connection, self.address, inbox)
+        self.sockets
+            .memory
+            .share(self.connection, self.address, inbox)
     }
 
     /// Waits, in arrival order, until the address may run another handshake.
@@ -389,7 +391,10 @@ impl SocketPermit {
     /// whether the socket is admitted, now or earlier.
     pub(crate) fn try_admit(&mut self, share: Share) -> bool {
         let mut inner = self.sockets.inner.lock();
-        let own = (inner.addresses.get(&self.address)).map_or(0, |usage| usage.admitted);
+        let own = inner
+            .addresses
+            .get(&self.address)
+            .map_or(0, |usage| usage.admitted);
         if !self.is_admitted && share.allows(own, inner.admitted - own) {
             self.is_admitted = true;
             inner.admit(self.address, self.connection);

@@ -78,7 +78,8 @@ impl Caller {
 
     /// Sets the urgency of later requests. A queued request is promoted, but never demoted.
     pub(crate) fn set_urgency(&self, urgency: Urgency) {
-        (self.urgency).send_if_modified(|current| std::mem::replace(current, urgency) != urgency);
+        self.urgency
+            .send_if_modified(|current| std::mem::replace(current, urgency) != urgency);
     }
 
     pub(super) fn address(&self) -> u64 {

@@ -243,7 +243,9 @@ impl Router {
         let mut urgency = caller.urgency();
         let opens = operation.may_open.then_some(space);
         let (entry, turn) =
-            (session.queue()).enter(caller.address(), opens, *urgency.borrow_and_update());
+            session
+                .queue()
+                .enter(caller.address(), opens, *urgency.borrow_and_update());
         let answer = {
             let mut exchange = pin!(async {
                 tokio::select! {

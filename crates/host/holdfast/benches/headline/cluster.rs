@@ -137,7 +137,10 @@ pub(crate) async fn rollback(run: Run, report: &mut Report) {
     cluster.postgres().fail_over();
     let promoted = Instant::now();
     // Writes can succeed before a process notices the rollback and closes its sockets.
-    while !(nodes.iter()).all(|&id| cluster[id].log().contains("serving again")) {
+    while !nodes
+        .iter()
+        .all(|&id| cluster[id].log().contains("serving again"))
+    {
         load.next_second().await;
     }
     load.seconds_until_served(0).await;

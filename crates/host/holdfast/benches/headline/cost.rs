@@ -101,7 +101,10 @@ pub(crate) async fn cost(run: Run, report: &mut Report) {
     while host.metrics().await.sum("scrubs_total") < SPACES as f64 {
         sleep(Duration::from_millis(100)).await;
     }
-    let listings = (host.metrics().await).sum(r#"bucket_operations_total{operation="list""#);
+    let listings = host
+        .metrics()
+        .await
+        .sum(r#"bucket_operations_total{operation="list""#);
     // A space's first scrub is a full one, which lists its segments and its files. The count also
     // includes the listings of the start.
     report.add(
@@ -128,7 +131,10 @@ pub(crate) async fn unused(run: Run, report: &mut Report) {
     let seconds = UNUSED_SECONDS * run.scale;
     sleep(Duration::from_secs_f64(seconds)).await;
     let per_day = |count: f64| count * 86_400.0 / seconds;
-    let requests = (host.metrics().await).since(&metrics, "bucket_operations_total");
+    let requests = host
+        .metrics()
+        .await
+        .since(&metrics, "bucket_operations_total");
     report.add("bucket requests a day", per_day(requests), AtMost(500.0));
     report.add(
         "MB written a day",

@@ -162,7 +162,9 @@ pub(crate) async fn spool(run: Run, report: &mut Report) {
     }
 
     // Neighbouring runs meet the same load from other programs.
-    let ratios = (spooled.iter().zip(&in_memory))
+    let ratios = spooled
+        .iter()
+        .zip(&in_memory)
         .map(|(with, without)| with.megabytes_per_second / without.megabytes_per_second);
     let ratio = median(ratios.collect());
     for (name, transfers) in [("with the spool", spooled), ("without it", in_memory)] {

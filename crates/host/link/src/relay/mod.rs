@@ -235,7 +235,8 @@ impl Relay {
 
     /// The device's sync version, if it does not get its messages in that version.
     pub fn unserved_version(&self) -> Option<u64> {
-        (self.sync_version).filter(|number| *number != self.protocol().number)
+        self.sync_version
+            .filter(|number| *number != self.protocol().number)
     }
 
     /// Whether the connection's worker has failed, or no longer owns the shard.
@@ -384,7 +385,9 @@ impl Relay {
             Meaning::Ignored => return,
             _ if self.is_closed => return,
             Meaning::Hello(hello) => Purpose::Hello {
-                is_unchanged: (self.parking.as_ref())
+                is_unchanged: self
+                    .parking
+                    .as_ref()
                     .is_some_and(|parking| input::is_unchanged(&hello, parking)),
                 is_reply: hello.reply,
             },

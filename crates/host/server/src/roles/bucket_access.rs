@@ -167,9 +167,13 @@ impl BucketMonitor {
 
         let was_failing = matches!(self.health.borrow().bucket, BucketHealth::Failing(_));
         // One passed test does not show that a bucket with random errors works.
-        let is_in_doubt = (self.failed_at).is_some_and(|at| at.elapsed() < 2 * self.period);
+        let is_in_doubt = self
+            .failed_at
+            .is_some_and(|at| at.elapsed() < 2 * self.period);
         // A process that cannot use the bucket needs to know whether this one does better.
-        let is_compared = (cluster.processes.iter())
+        let is_compared = cluster
+            .processes
+            .iter()
             .any(|(_, report)| matches!(report.bucket, BucketHealth::Failing(_)));
 
         let mut next = BucketHealth::Unknown;
@@ -202,7 +206,7 @@ impl BucketMonitor {
         } else if !is_in_doubt && self.failed_at.take().is_some() {
             tracing::info!("this process can use the bucket again");
         }
-        (self.health)
+        self.health
             .send_if_modified(|health| std::mem::replace(&mut health.bucket, next.clone()) != next);
     }
 

@@ -163,7 +163,9 @@ impl Reporter {
         };
 
         let store = &self.store;
-        (store.report_process(self.id, &report, &self.own_text, self.ttl)).await?;
+        store
+            .report_process(self.id, &report, &self.own_text, self.ttl)
+            .await?;
         if report != self.last.0 {
             store.notify(Topic::Cluster).await?;
         }
@@ -253,7 +255,9 @@ impl Reporter {
         let mut wanted = self.own.policy_with(others.clone());
         // A free tier also brings limits, so it starts only when all processes have it.
         if let Some(policy) = wanted.as_mut().filter(|policy| policy.free_tier.is_some())
-            && (others.chain([&self.own])).any(SharedSettings::lacks_free_tier)
+            && others
+                .chain([&self.own])
+                .any(SharedSettings::lacks_free_tier)
             && !self.store.has_free_tier().await?
         {
             policy.free_tier = None;
@@ -264,8 +268,9 @@ impl Reporter {
             // A clock that was set back must not shorten the grace period.
             let now = store::check_clock(store, unix_seconds()).await?.latest();
             policy.charges_since = store.record_billing_mode(policy.is_free, now).await?;
-            policy.free_tier_ended_at =
-                (store.record_free_tier(policy.free_tier.is_some(), now)).await?;
+            policy.free_tier_ended_at = store
+                .record_free_tier(policy.free_tier.is_some(), now)
+                .await?;
             shared.set(policy);
             self.applied = wanted;
         }

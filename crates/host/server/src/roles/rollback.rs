@@ -75,7 +75,10 @@ impl Host {
             return std::future::pending().await;
         }
         let inspect = || ownership::inspect(config, database, bucket, guard, OpenMode::Serve);
-        while (inspect().await).is_err_and(|error| is_bucket_failure(&error) || error.is_outage()) {
+        while inspect()
+            .await
+            .is_err_and(|error| is_bucket_failure(&error) || error.is_outage())
+        {
             tokio::time::sleep(config.lease_ttl / 3).await;
         }
         tracing::info!(

@@ -164,7 +164,8 @@ impl ShardDirectory {
         let (reached, missed): (Vec<_>, Vec<_>) = owners
             .map(|owner| owner.info.id)
             .partition(|id| own.reaches(*id));
-        (self.unreachable_shards).set(instrumentation::gauge_value(missed.len()));
+        self.unreachable_shards
+            .set(instrumentation::gauge_value(missed.len()));
         let expected = snapshot.reachable_workers();
         let is_isolated = reached.is_empty() || expected.iter().any(|id| missed.contains(id));
         let is_better = |other: &ProcessReport| missed.iter().any(|id| other.reaches(*id));
@@ -205,7 +206,10 @@ impl ShardDirectory {
     /// wait.
     pub(crate) fn readiness(&self) -> Result<(), NotReady> {
         let freshness = self.freshness.lock();
-        if (freshness.loaded_at).is_some_and(|at| at.elapsed() < self.max_age) {
+        if freshness
+            .loaded_at
+            .is_some_and(|at| at.elapsed() < self.max_age)
+        {
             if freshness.isolation.is_out_of_service() {
                 return Err(NotReady(freshness.cause.clone()));
             }

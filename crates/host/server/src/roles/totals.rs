@@ -135,8 +135,10 @@ impl TotalsJob {
 
     async fn refresh(self) -> Result<Next, Error> {
         let started = Instant::now();
-        let policy =
-            (self.policy.as_ref()).map_or_else(|| Policy::paid().into(), SharedPolicy::get);
+        let policy = self
+            .policy
+            .as_ref()
+            .map_or_else(|| Policy::paid().into(), SharedPolicy::get);
         let totals = self.store.totals(&policy, unix_seconds()).await?;
 
         let metrics = &self.metrics;

@@ -147,7 +147,10 @@ impl FileMemory {
         bytes: usize,
         on_wait: impl FnOnce(),
     ) -> Option<Reservation> {
-        let bytes = (self.0.lock().shares_of(claimant))
+        let bytes = self
+            .0
+            .lock()
+            .shares_of(claimant)
             .fold(bytes, |bytes, share| bytes.min(share.max_held));
         if let Some(reservation) = self.try_reserve(claimant, bytes) {
             return Some(reservation);

@@ -199,7 +199,9 @@ impl Accounts {
                 // is in a backup that cannot be read yet.
                 let purpose = Purpose::UseSubscription(subscription.id);
                 if let Some(allowances) = &mut allowances
-                    && (subscription.quota(&policy, now)).is_some_and(|quota| found.bytes > quota)
+                    && subscription
+                        .quota(&policy, now)
+                        .is_some_and(|quota| found.bytes > quota)
                     && self.store.permit(purpose).await?.is_err()
                 {
                     allowances.ceiling = None;

@@ -340,7 +340,9 @@ impl Scrubber {
         let is_requested = schedule.started_at.is_some()
             || (schedule.scrubbed_at <= times.requested_at && times.requested_at > 0);
         let is_full = is_requested
-            || (schedule.intact_scrubs).is_none_or(|count| is_full_scrub(space.digest(), count));
+            || schedule
+                .intact_scrubs
+                .is_none_or(|count| is_full_scrub(space.digest(), count));
 
         let survey = survey_space(store, &self.bucket, space, row, is_full);
         let Some(Ok(survey)) = self.pause.unless_paused(survey).await else {

@@ -451,7 +451,9 @@ async fn a_removed_members_redials_neither_prevent_parking_nor_wake_a_socket() {
     let mut fixture = Fixture::start_with(config, space).await;
     let mut founder = fixture.join(1).await;
     let removal = fixture.signer.remove(&account.did(), &[]);
-    let new_key = (fixture.signer).change_key(&key(51).did(), &[version_id(&removal)]);
+    let new_key = fixture
+        .signer
+        .change_key(&key(51).did(), &[version_id(&removal)]);
     let front = &mut fixture.host.front;
     founder.write(front, &removal).await;
     founder.write(front, &new_key).await;
@@ -462,7 +464,9 @@ async fn a_removed_members_redials_neither_prevent_parking_nor_wake_a_socket() {
         for _ in 0..2 {
             let mut removed = Socket::new(&fixture.space, session);
             removed.request_admission(front).await;
-            (removed.send_who(front, Some(&note(&account, &session, "/")))).await;
+            removed
+                .send_who(front, Some(&note(&account, &session, "/")))
+                .await;
             removed.next_code(front).await;
             removed.leave(front).await;
         }

@@ -29,7 +29,9 @@ pub struct Action {
 impl Action {
     /// Identifies the action within its subscription.
     pub fn key(&self) -> &str {
-        (self.cancelled.as_ref()).map_or(&self.recipient, |(payment, _)| payment)
+        self.cancelled
+            .as_ref()
+            .map_or(&self.recipient, |(payment, _)| payment)
     }
 }
 
@@ -52,7 +54,10 @@ impl Lifecycle {
     pub(crate) fn completed_actions(&self, now: u64) -> impl Iterator<Item = &Action> {
         self.actions.iter().filter(move |action| {
             now.saturating_sub(action.at) < NEWS_SECONDS
-                && (self.renewals.iter()).all(|renewal| renewal.id != action.key())
+                && self
+                    .renewals
+                    .iter()
+                    .all(|renewal| renewal.id != action.key())
         })
     }
 }

@@ -99,7 +99,9 @@ impl Closing {
     #[must_use]
     pub fn apply(self, mut policy: Policy) -> Policy {
         policy.closing = self;
-        policy.charges_since = (policy.charges_since).max(self.date().unwrap_or(self.withdrawn_at));
+        policy.charges_since = policy
+            .charges_since
+            .max(self.date().unwrap_or(self.withdrawn_at));
         if self.since.is_some() {
             policy.price_changes.hide_coming();
         }

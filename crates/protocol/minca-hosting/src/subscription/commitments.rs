@@ -74,7 +74,7 @@ impl Price {
     pub fn of(policy: &Policy) -> Price {
         Price {
             pricing: policy.pricing,
-            free_tier: (policy.free_tier).map(|tier| FreeTier {
+            free_tier: policy.free_tier.map(|tier| FreeTier {
                 keep_days: 0,
                 ..tier
             }),
@@ -280,8 +280,11 @@ impl Commitments {
             due.pricing = coming.pricing;
         }
 
-        let space_limit =
-            |price: Price| (price.free_tier).map(|tier| (tier.space_writers, tier.space_bytes));
+        let space_limit = |price: Price| {
+            price
+                .free_tier
+                .map(|tier| (tier.space_writers, tier.space_bytes))
+        };
         let lowest = self.price.lowest(due);
         if space_limit(lowest) != space_limit(self.price) {
             changes.limit_raised_at = clocks.latest;
@@ -292,7 +295,10 @@ impl Commitments {
         }
         changes.announced.take_if(|rise| rise.price == self.price);
 
-        if let Some(rise) = (changes.announced).take_if(|rise| !is_waiting && has_passed(rise.at)) {
+        if let Some(rise) = changes
+            .announced
+            .take_if(|rise| !is_waiting && has_passed(rise.at))
+        {
             changes.former.push((clocks.latest, self.price));
             self.price = rise.price;
         }

@@ -122,7 +122,7 @@ pub fn merge(row: &Subscription, backup: &Subscription, is_linear: bool) -> Subs
     }
 
     merged.paid_until = newer.paid_until.max(older.paid_until);
-    (merged.lifecycle.retention).merge(&older.lifecycle.retention);
+    merged.lifecycle.retention.merge(&older.lifecycle.retention);
     // The two copies were written independently, so a carry space or pass that is missing from one
     // of them was not detached.
     if is_tie || row.created_at != backup.created_at {

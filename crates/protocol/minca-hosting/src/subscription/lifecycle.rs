@@ -189,7 +189,8 @@ impl Lifecycle {
 
     /// Whether the service has stopped because the host no longer admits the subscriber.
     pub(crate) fn is_not_allowed(&self) -> bool {
-        (self.stopped).is_some_and(|ending| ending.cause == Cause::NotAllowed)
+        self.stopped
+            .is_some_and(|ending| ending.cause == Cause::NotAllowed)
     }
 
     /// Whether the subscription itself asks for its spaces to be hosted.
@@ -334,8 +335,10 @@ impl Subscription {
     /// Whether it is in service, and would lose that if `settings` made the host private, even if
     /// all paying accounts were admitted.
     pub fn is_excluded_by(&self, settings: &Policy) -> bool {
-        let is_listed = |account| (settings.allowlist.iter()).any(|list| list.contains(account));
-        (self.carry.as_ref()).is_some_and(|carry| !is_listed(&carry.account))
+        let is_listed = |account| settings.allowlist.iter().any(|list| list.contains(account));
+        self.carry
+            .as_ref()
+            .is_some_and(|carry| !is_listed(&carry.account))
             && self.is_served()
             && !self.lifecycle.is_admitted
             && self.unadmitted_payer(settings).is_none()
@@ -345,7 +348,10 @@ impl Subscription {
     /// `settings`. No clock decides this, so a wrong one excludes nobody.
     pub fn unadmitted_payer(&self, settings: &Policy) -> Option<Did> {
         let account = self.carry.as_ref()?.account;
-        let is_listed = (settings.allowlist.iter()).any(|list| list.contains(&account));
+        let is_listed = settings
+            .allowlist
+            .iter()
+            .any(|list| list.contains(&account));
         let is_payer = self.was_paid() || !self.lifecycle.renewals.is_empty();
         (is_payer && !is_listed && !self.lifecycle.is_admitted).then_some(account)
     }
@@ -442,7 +448,11 @@ impl Subscription {
         let renewals = lifecycle.collected_renewals();
         let amount = renewals.fold(Money::ZERO, |sum, renewal| sum + renewal.amount);
         let is_collecting = amount > Money::ZERO && (is_used_up || lifecycle.stopped.is_some());
-        match (lifecycle.collection.as_mut()).filter(|period| period.until == u64::MAX) {
+        match lifecycle
+            .collection
+            .as_mut()
+            .filter(|period| period.until == u64::MAX)
+        {
             Some(period) if !is_collecting => period.until = at,
             None if is_collecting => {
                 let from = clocks.passed();
@@ -471,7 +481,9 @@ impl Subscription {
     /// only from a closed carry space and that time has not passed.
     pub fn cancellation_waits_until(&self, renewal: &Renewal, clocks: Clocks) -> Option<u64> {
         let lifecycle = &self.lifecycle;
-        let until = (lifecycle.withdrawn_at?).saturating_add(CANCELLATION_DELAY_SECONDS);
+        let until = lifecycle
+            .withdrawn_at?
+            .saturating_add(CANCELLATION_DELAY_SECONDS);
         let is_waiting = lifecycle.is_withdrawal_implied
             && clocks.passed() < until
             && self.must_cancel(renewal)

@@ -415,6 +415,8 @@ mod allowlist {
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Allowlist, D::Error> {
         let parse = |text: &String| Did::parse(text).map_err(D::Error::custom);
         let texts = Option::<Vec<String>>::deserialize(from)?;
-        (texts.map(|texts| texts.iter().map(parse).collect())).transpose()
+        texts
+            .map(|texts| texts.iter().map(parse).collect())
+            .transpose()
     }
 }

@@ -52,7 +52,9 @@ impl Pool {
         };
         let paid_until = |member: &Subscription| match last {
             Some(_) => member.paid_until,
-            None => (member.paid_until).max(member.ledger.balance().paid_until(now)),
+            None => member
+                .paid_until
+                .max(member.ledger.balance().paid_until(now)),
         };
         let paid_until = latest(last.map(|last| last.paid_until(now)), &paid_until);
         let depleted_at = last.map(|last| last.depleted_at());

@@ -66,7 +66,8 @@ impl Subscription {
         let mut rises = rises(policy);
         rises.retain(|rise| rise.at < at && now < at);
         let last = LastBalance::of(&[self], &rises, now);
-        (last.map_or(*self.ledger.balance(), |last| last.balance)).amount(at)
+        last.map_or(*self.ledger.balance(), |last| last.balance)
+            .amount(at)
     }
 }
 
@@ -110,7 +111,8 @@ impl Projection {
                 Some(_) => member.paid_until,
                 None => member.granted_until(policy),
             };
-            let unpaid_from = (member.covered_until(own.depleted_at().min(depleted_at)))
+            let unpaid_from = member
+                .covered_until(own.depleted_at().min(depleted_at))
                 .max(depleted_at)
                 .max(member.paid_until.saturating_add(1));
             let granted_end = granted_end(member, rises, policy);
@@ -118,12 +120,14 @@ impl Projection {
             all.paid_until = all.paid_until.max(member.paid_until).max(paid_until);
             all.runs_out_at = all.runs_out_at.max(granted_until).max(depleted_at);
             all.unpaid_from = all.unpaid_from.max(unpaid_from);
-            all.lapses_at = (all.lapses_at).max(granted_end.map(|end| end.max(lapses_at)));
+            all.lapses_at = all.lapses_at.max(granted_end.map(|end| end.max(lapses_at)));
         }
 
         let renewals = members.iter().flat_map(|member| &member.lifecycle.renewals);
         let working = renewals.filter(|renewal| renewal.is_working());
-        let total = (working.clone()).fold(Money::ZERO, |sum, renewal| sum + renewal.amount);
+        let total = working
+            .clone()
+            .fold(Money::ZERO, |sum, renewal| sum + renewal.amount);
         let rates = members.iter().map(|each| each.ledger.terms().monthly_rate);
         let rate = last.map(|last| last.monthly_rate).or(rates.max());
         let next_at = working.map(|renewal| renewal.next_at).max();
@@ -191,7 +195,8 @@ impl LastBalance {
                 (last.monthly_rate, grace_seconds) = (new.monthly_rate, new.grace_seconds);
                 if is_change && rise.at < last.balance.lapses_at() {
                     last.balance.apply(Change::Rate(new.monthly_rate), rise.at);
-                    (last.balance).apply(Change::GracePeriod(grace_seconds), rise.at);
+                    last.balance
+                        .apply(Change::GracePeriod(grace_seconds), rise.at);
                     last.raised_at = rise.at;
                 }
             }

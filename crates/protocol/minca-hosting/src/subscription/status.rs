@@ -379,7 +379,9 @@ impl Status {
                 per_gb: rise.price.pricing?.per_gb,
                 free_bytes: tier
                     .and_then(|tier| (tier.account_bytes != free_bytes).then_some(free_bytes)),
-                ends_at: (projection.lapses_at).filter(|_| status.plan == Some(Plan::Free)),
+                ends_at: projection
+                    .lapses_at
+                    .filter(|_| status.plan == Some(Plan::Free)),
             })
         });
 
@@ -428,7 +430,8 @@ impl Status {
         status.is_suspended = lifecycle.is_on_hold();
         // Apps show only `lapsed` as a service that is off. They keep the subscription for as long
         // as it is carrying.
-        let is_short = (lifecycle.stopped)
+        let is_short = lifecycle
+            .stopped
             .is_some_and(|stop| matches!(stop.cause, Cause::Lapsed | Cause::Closed));
         if is_short || (status.is_carrying && (status.is_suspended || lifecycle.is_not_allowed())) {
             status.state = State::Lapsed;

@@ -87,6 +87,8 @@ impl DefinitionStatus {
         // Finding the key's rule costs a hash, so the cheap tests come first.
         !key.contains("one:")
             || parts.is_some_and(|parts| parts.contains(&KeyPart::Author) == is_owned)
-            || !(version.key_protocol()).is_some_and(|protocol| protocol.reserves(key))
+            || !version
+                .key_protocol()
+                .is_some_and(|protocol| protocol.reserves(key))
     }
 }

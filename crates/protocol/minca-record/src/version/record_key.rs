@@ -22,12 +22,16 @@ pub fn owner_part(key: &str) -> Option<&str> {
 
 /// Whether `key` has the form of a shared key, in any supported version (02 §4.1).
 pub fn is_shared_key(key: &str) -> bool {
-    (Protocol::ALL.iter()).any(|protocol| protocol.has_shared_form(key))
+    Protocol::ALL
+        .iter()
+        .any(|protocol| protocol.has_shared_form(key))
 }
 
 /// Whether `key` has the form of a line's key, in any supported version (09 §7).
 pub fn is_line_key(key: &str) -> bool {
-    (Protocol::ALL.iter()).any(|protocol| protocol.has_line_form(key))
+    Protocol::ALL
+        .iter()
+        .any(|protocol| protocol.has_line_form(key))
 }
 
 /// Builds the key `<owner>.<name>` for a new record of the account `root` in `collection`

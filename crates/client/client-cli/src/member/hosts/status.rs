@@ -192,7 +192,11 @@ pub(super) fn format_status(status: &Status, shown: ShownLimits, now: u64) -> Ve
             format_date(status.paid_until)
         ));
     }
-    lines.extend((status.delete_at()).map(|at| format!("kept     until {}", format_date(at))));
+    lines.extend(
+        status
+            .delete_at()
+            .map(|at| format!("kept     until {}", format_date(at))),
+    );
     lines.extend(status.has_reminders.map(|is_on| {
         let state = if is_on {
             "on"

@@ -262,7 +262,9 @@ impl Worktree {
             checkout.set_aside.extend(recovered);
         }
         checkout.relaxations.extend(rules.lost_rules());
-        (checkout.relaxations).retain(|rule| !earlier_rules.contains(rule.name()));
+        checkout
+            .relaxations
+            .retain(|rule| !earlier_rules.contains(rule.name()));
         Ok(checkout)
     }
 }

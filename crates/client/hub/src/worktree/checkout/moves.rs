@@ -259,7 +259,9 @@ impl Mover<'_, '_, '_> {
         }
         let is_tracked = |path: &str| self.entries.contains_key(path);
         self.moved.immovable.contains(&target.node)
-            || !(self.guard).permits(&from, &target.path, None, self.rules, is_tracked)
+            || !self
+                .guard
+                .permits(&from, &target.path, None, self.rules, is_tracked)
     }
 
     /// Any link may lead to a shared file, so most renames need no check.

@@ -38,7 +38,9 @@ impl Privacy<'_> {
         changes: &Changes<'_>,
     ) -> Result<(), Error> {
         // An editor's backup is ignored only while its original exists.
-        let leaving = (changes.iter()).filter(|change| change.to.is_none() || change.is_renamed);
+        let leaving = changes
+            .iter()
+            .filter(|change| change.to.is_none() || change.is_renamed);
         for Entry { path, .. } in leaving.filter_map(|change| change.from) {
             let (parent, name) = split(path);
             for backup in [format!("{path}~"), join(parent, &format!("#{name}#"))] {
@@ -127,7 +129,7 @@ impl Privacy<'_> {
                 arrival.was_ignored
                     || rules.is_none_or(|rules| authorship.is_created_after(node, rules))
             });
-            let is_held = (self.scope(path, false)).any(|(at, _)| self.is_held(at));
+            let is_held = self.scope(path, false).any(|(at, _)| self.is_held(at));
             if is_ignored || (is_held && !arrival.is_own) {
                 self.holds.add(path, Kind::Edits);
             }

@@ -85,7 +85,9 @@ impl RuleName {
         let has_line = |text: String| text.lines().any(|line| line == self.line);
         let file = excludes_file(NO_REPOSITORY.as_ref());
         let file = file.filter(|file| read_git_file(Some(file.clone())).is_ok_and(has_line));
-        (file.unwrap_or("core.excludesFile".into()).display()).to_string()
+        file.unwrap_or("core.excludesFile".into())
+            .display()
+            .to_string()
     }
 }
 

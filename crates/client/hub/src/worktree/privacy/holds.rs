@@ -129,7 +129,8 @@ impl Holds {
         times.sort_unstable_by(|a, b| b.cmp(a));
         let oldest = times.get(MAX_ABSENT).copied().unwrap_or(0);
         let oldest = oldest.max(now.saturating_sub(ABSENCE));
-        (self.by_key).retain(|_, hold| hold.absent_since.is_none_or(|since| since >= oldest));
+        self.by_key
+            .retain(|_, hold| hold.absent_since.is_none_or(|since| since >= oldest));
     }
 }
 

@@ -45,7 +45,8 @@ pub(super) struct Kept(pub(super) BTreeMap<String, Vec<KeptText>>);
 
 impl Kept {
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &KeptText)> {
-        (self.0.iter())
+        self.0
+            .iter()
             .flat_map(|(directory, texts)| texts.iter().map(|text| (directory.as_str(), text)))
     }
 

@@ -78,8 +78,9 @@ pub(super) fn carried(path: &str, renamed: &HashMap<&str, &str>) -> Option<Strin
 
 /// Returns `texts` with a copy of each file that one of the `renamed` directories carries along.
 fn with_carried_files(texts: &Texts, renamed: &HashMap<&str, &str>) -> Texts {
-    let copies =
-        (texts.iter()).filter_map(|(file, text)| Some((carried(file, renamed)?, text.clone())));
+    let copies = texts
+        .iter()
+        .filter_map(|(file, text)| Some((carried(file, renamed)?, text.clone())));
     texts.clone().into_iter().chain(copies).collect()
 }
 

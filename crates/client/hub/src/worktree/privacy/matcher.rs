@@ -53,7 +53,10 @@ impl Lines {
     fn including(&self, directory: &str) -> Arc<Lines> {
         let stays = |pattern: &str| !ignores_all_in(pattern, directory, self.folds_case);
         let new = || Lines::new(retain_rules(&self.text, stays), self.folds_case);
-        let mut known = (self.inclusions.lock()).unwrap_or_else(PoisonError::into_inner);
+        let mut known = self
+            .inclusions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         known.entry(directory.into()).or_insert_with(new).clone()
     }
 
@@ -62,7 +65,9 @@ impl Lines {
             let lines = patterns_in(&self.text).filter(|line| is_literal(line));
             Patterns::compile(&Vec::from_iter(lines).join("\n"), self.folds_case)
         });
-        (literals.iter()).any(|literals| literals.matched(path, is_directory).is_ignore())
+        literals
+            .iter()
+            .any(|literals| literals.matched(path, is_directory).is_ignore())
     }
 }
 
@@ -97,7 +102,10 @@ impl Source {
             None => None,
         };
         let including = included.map(|directory| self.lines.including(directory));
-        let matched = (including.as_ref().unwrap_or(&self.lines)).matched(path, is_directory);
+        let matched = including
+            .as_ref()
+            .unwrap_or(&self.lines)
+            .matched(path, is_directory);
         let line = *matched.inner()?;
         let (file, line) = match (self.rule, negation) {
             (_, Some(pattern)) => (String::new(), kept::name(&self.path, "!", pattern)),
@@ -181,7 +189,10 @@ impl Matcher {
             rule: Rule::Default,
             name: RuleName::default(),
         };
-        let current = (self.hubs.iter().find_map(|source| decide((source, path))))
+        let current = self
+            .hubs
+            .iter()
+            .find_map(|source| decide((source, path)))
             .or_else(|| is_editor_file().then_some(Some(editors)))
             .or_else(|| above(&self.git, path, None).find_map(decide));
         let kept = || above(&self.kept, path, Some(self.folds_case)).find_map(|text| decide(text)?);
@@ -209,6 +220,10 @@ fn above<'a>(
     directories.flat_map(move |directory| {
         let key = folds_case.map_or(directory.into(), |folds| normalize(directory, folds));
         let rest = path[directory.len()..].trim_start_matches('/');
-        (sources.get(&*key).into_iter().flatten()).map(move |source| (source, rest))
+        sources
+            .get(&*key)
+            .into_iter()
+            .flatten()
+            .map(move |source| (source, rest))
     })
 }

@@ -210,7 +210,9 @@ impl<'a> Privacy<'a> {
     /// Whether `path` stays on this device, because of itself or one of its directories.
     pub(crate) fn ignores(&self, path: &str, is_directory: bool) -> bool {
         self.matches(path, is_directory)
-            || (self.scope(path, is_directory)).any(|(at, _)| self.awaits_usable_rules(at))
+            || self
+                .scope(path, is_directory)
+                .any(|(at, _)| self.awaits_usable_rules(at))
     }
 
     /// Like [`ignores`](Self::ignores), but an unusable file matches nothing.
@@ -222,7 +224,10 @@ impl<'a> Privacy<'a> {
     /// Whether `.hubignore` or a default rule matches `path` or one of its directories, as on every
     /// device.
     pub(crate) fn ignores_everywhere(&self, path: &str, is_directory: bool) -> bool {
-        let decide = |at| (self.matcher).decide(at, at != path || is_directory, None, || false);
+        let decide = |at| {
+            self.matcher
+                .decide(at, at != path || is_directory, None, || false)
+        };
         let mut verdicts = ancestors(path).filter_map(decide);
         verdicts.any(|verdict| verdict.rule.is_hubs())
     }
@@ -353,7 +358,9 @@ impl<'a> Privacy<'a> {
 
     /// Returns the paths in `directory`, unless that is a symlink.
     fn children(&self, directory: &str) -> Vec<String> {
-        let path = (self.is_directory(directory)).then(|| self.worktree.root().join(directory));
+        let path = self
+            .is_directory(directory)
+            .then(|| self.worktree.root().join(directory));
         let children = path.into_iter().flat_map(fs::read_dir).flatten().flatten();
         let paths = children.map(|child| join(directory, &child.file_name().to_string_lossy()));
         paths.collect()

@@ -46,10 +46,14 @@ impl Postponed {
                 postponed.complete.insert(old.path.clone());
             }
             if old.is_directory() {
-                (postponed.directories).insert(old.path.clone(), new.path.clone());
+                postponed
+                    .directories
+                    .insert(old.path.clone(), new.path.clone());
             }
             if incomplete.contains(&*join(&new.path, GIT_FILE_NAME)) {
-                (postponed.ignore_files).insert(join(&old.path, GIT_FILE_NAME));
+                postponed
+                    .ignore_files
+                    .insert(join(&old.path, GIT_FILE_NAME));
             }
         }
         postponed

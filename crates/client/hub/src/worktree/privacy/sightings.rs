@@ -47,7 +47,9 @@ impl Sighting {
     pub(in crate::worktree) fn of_held_file(path: &str, identity: Identity) -> Sighting {
         Sighting {
             hold: Some(Hold::new(path.to_owned(), Kind::Edits)),
-            followed: (identity.has_birth_time()).then(|| (identity, path.to_owned())),
+            followed: identity
+                .has_birth_time()
+                .then(|| (identity, path.to_owned())),
         }
     }
 }
@@ -70,7 +72,8 @@ impl Privacy<'_> {
             Some(Rule::Held) => self.rule_before_rename(found).or(Some(Rule::Held)),
             rule => rule,
         };
-        (inherited.filter(|rule| !rule.is_invisible()))
+        inherited
+            .filter(|rule| !rule.is_invisible())
             .or_else(own_rule)
             .or(inherited)
             .or_else(|| self.rule_before_rename(found))
@@ -119,7 +122,9 @@ impl Privacy<'_> {
         self.holds_edits(path)
             || !self.has_verdict(path, is_directory)
             || self.matcher.names(path, is_directory)
-            || (self.postponed.destination(path))
+            || self
+                .postponed
+                .destination(path)
                 .is_some_and(|at| self.matcher.names(&at, is_directory))
     }
 
@@ -162,13 +167,17 @@ impl Privacy<'_> {
             is_tracked: false,
             identity: self.identity(path),
             old_path: None,
-            inherited: (self.verdicts(split(path).0, true).next()).map(|verdict| verdict.rule),
+            inherited: self
+                .verdicts(split(path).0, true)
+                .next()
+                .map(|verdict| verdict.rule),
         };
         self.judge(&found).is_some_and(|rule| {
             let Sighting { hold, followed } = self.sighting(&found, rule);
             rule != Rule::Unusable
                 && !self.leads_to_inclusion(path)
-                && (self.line_for(path, is_directory))
+                && self
+                    .line_for(path, is_directory)
                     .is_none_or(|name| self.state.announced.contains(&name))
                 && hold.is_none_or(|_| self.is_present_hold(path))
                 && followed.is_none_or(|(inode, origin)| self.followed.get(&inode) == Some(&origin))

@@ -35,10 +35,12 @@ impl Privacy<'_> {
         }
 
         let awaited = self.postponed.ignore_files.iter();
-        (self.flaws).extend(awaited.map(|file| (file.clone(), Flaw::Postponed)));
+        self.flaws
+            .extend(awaited.map(|file| (file.clone(), Flaw::Postponed)));
         let mut read = files::read_parents(root, self.folds_case);
         let is_listed = |file: &String| read.iter().any(|(parent, _)| parent == file);
-        (self.texts).retain(|file, _| !file.starts_with("../") || is_listed(file));
+        self.texts
+            .retain(|file, _| !file.starts_with("../") || is_listed(file));
         read.push(files::read_own(root));
         self.note(read);
 
@@ -106,7 +108,9 @@ impl Privacy<'_> {
             (directory, GIT_FILE_NAME) => self.exists(directory) && !self.exists(path),
             _ => {
                 self.exists(path)
-                    && (self.rule(path, self.is_directory(path))).is_some_and(Rule::is_invisible)
+                    && self
+                        .rule(path, self.is_directory(path))
+                        .is_some_and(Rule::is_invisible)
             }
         });
         self.emptied = emptied;
@@ -151,7 +155,11 @@ impl Privacy<'_> {
                     self.texts.insert(file, text);
                     has_changed = true;
                 }
-                text => _ = (self.flaws).insert(file, text.err().unwrap_or(Flaw::TooComplex)),
+                text => {
+                    _ = self
+                        .flaws
+                        .insert(file, text.err().unwrap_or(Flaw::TooComplex))
+                }
             }
         }
         has_changed

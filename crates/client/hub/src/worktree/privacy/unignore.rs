@@ -95,7 +95,9 @@ impl Privacy<'_> {
 
     /// Whether an ignore file has `line` as a rule.
     pub(crate) fn shows_rule(&self, line: &str) -> bool {
-        (self.texts.values()).any(|text| patterns_in(text).any(|rule| rule == line))
+        self.texts
+            .values()
+            .any(|text| patterns_in(text).any(|rule| rule == line))
     }
 
     /// Ends every kept rule, and releases every path that no ignore file matches.
@@ -118,7 +120,9 @@ impl Privacy<'_> {
         let names = lines.iter().cloned().chain(exact);
         let names = names.map(|name| normalize(&name, folds_case).into_owned());
         let names: HashSet<String> = names.collect();
-        (self.state.kept).end(|name| names.contains(&*normalize(name, folds_case)));
+        self.state
+            .kept
+            .end(|name| names.contains(&*normalize(name, folds_case)));
         self.compile();
 
         self.release(paths);
@@ -135,7 +139,9 @@ impl Privacy<'_> {
         let is_matched = |path: &str| {
             ancestors(path).any(|at| {
                 let is_directory = at != path || self.may_be_directory(at);
-                (patterns.iter()).any(|lines| lines.matched(at, is_directory).is_ignore())
+                patterns
+                    .iter()
+                    .any(|lines| lines.matched(at, is_directory).is_ignore())
             })
         };
         let roots: HashSet<&str> = paths.iter().map(String::as_str).collect();

@@ -77,8 +77,9 @@ impl<'a> Scan<'a> {
                 && !item.parent.is_some_and(|parent| is_matched(&items[parent]))
                 && !self.rules.holds_edits(&item.path)
         });
-        let mut rules =
-            (self.rules).by_line(outermost.map(|item| (&*item.path, item.is_directory)));
+        let mut rules = self
+            .rules
+            .by_line(outermost.map(|item| (&*item.path, item.is_directory)));
         rules.retain(|name, _| !self.rules.state.warned.contains(name));
         rules
     }
@@ -86,7 +87,8 @@ impl<'a> Scan<'a> {
     /// The lines of the ignore files that leave paths out, each with those paths.
     pub fn effective_rules(&self) -> BTreeMap<RuleName, Vec<&str>> {
         let ignored = self.ignored().iter().filter(|at| at.rule != Rule::Default);
-        (self.rules).by_line(ignored.map(|at| (&*at.path, at.is_directory)))
+        self.rules
+            .by_line(ignored.map(|at| (&*at.path, at.is_directory)))
     }
 
     /// The [effective rules](Self::effective_rules) that no recording has reported.

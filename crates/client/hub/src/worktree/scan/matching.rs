@@ -79,7 +79,8 @@ impl Matching {
         entry: usize,
     ) -> bool {
         !self.is_in_place(items, item)
-            && (self.old_parent(index, &items[item]))
+            && self
+                .old_parent(index, &items[item])
                 .map(|parent| (parent, split(&items[item].path).1))
                 != Some(split(&index.entries[entry].path))
     }

@@ -683,7 +683,7 @@ impl<'a> Scan<'a> {
     fn is_executable_changed(&self, item: usize) -> bool {
         let executable = self.listing.items[item].stat.executable;
         self.contents[item] != Content::Skipped
-            && (self.entry(item)).is_some_and(|old| {
+            && self.entry(item).is_some_and(|old| {
                 ![old.stat.executable, old.is_executable()].contains(&executable)
             })
             && self.stores_modes()
@@ -813,7 +813,9 @@ impl<'a> Scan<'a> {
                 self.listing.skip(path.clone(), SkipReason::HeldBack);
             }
             let identity = self.listing.items[position].stat.identity;
-            (self.listing.sightings).push(Sighting::of_held_file(&path, identity));
+            self.listing
+                .sightings
+                .push(Sighting::of_held_file(&path, identity));
         }
     }
 

@@ -88,7 +88,12 @@ impl Watched {
         self.scope = next_scope;
 
         // Whether a stat is trusted depends on the moment of the scan.
-        for entry in (expected.index.entries.iter_mut()).chain(&mut recorded.index.entries) {
+        for entry in expected
+            .index
+            .entries
+            .iter_mut()
+            .chain(&mut recorded.index.entries)
+        {
             entry.stat = entry.stat.untrusted();
         }
         assert_eq!(recorded, expected);

@@ -50,7 +50,8 @@ impl Watcher<'_> {
     }
 
     fn stop(mut self, signal: &str) {
-        (self.directory).shell(&format!("kill -{signal} {}", self.process.id()));
+        self.directory
+            .shell(&format!("kill -{signal} {}", self.process.id()));
         assert!(self.process.wait().unwrap().success());
     }
 }

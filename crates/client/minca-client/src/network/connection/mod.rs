@@ -665,10 +665,13 @@ impl Connection {
         loop {
             bytes += message.len();
             let received = self.socket.get_ref().received;
-            is_long |= (self.flow).on_message(message.len(), received, Instant::now());
+            is_long |= self
+                .flow
+                .on_message(message.len(), received, Instant::now());
             let payload = self.open_message(message);
-            let kind =
-                (payload.as_ref()).and_then(|payload| payload.as_object()?.str_member("type"));
+            let kind = payload
+                .as_ref()
+                .and_then(|payload| payload.as_object()?.str_member("type"));
             let continues = kind == Some("versions") && GROUPED_BYTES.contains(&bytes);
             payloads.extend(payload);
             // An audit observes the connection, and examines one message per step.

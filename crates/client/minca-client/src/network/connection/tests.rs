@@ -200,7 +200,8 @@ async fn an_upload_advances_until_its_last_byte_has_left_the_buffers() {
     let file = write_file(&mut device);
     let (mut connection, _) = connect(&mut device, host, Some(file)).await;
     let timeout = Duration::from_secs(4);
-    (connection.serve_until_stored(&mut device, &[file], timeout, |_| {}))
+    connection
+        .serve_until_stored(&mut device, &[file], timeout, |_| {})
         .await
         .unwrap();
 }
@@ -245,8 +246,12 @@ async fn a_download_outlasts_the_timeout() {
     let [mut device, mut host] = two_devices();
     let file = write_file(&mut host);
     let (mut connection, _) = connect(&mut device, host, None).await;
-    (connection.sync_until_level(&mut device, TIMEOUT).await).unwrap();
-    (connection.fetch_file(&mut device, file, None, TIMEOUT, |_| {}))
+    connection
+        .sync_until_level(&mut device, TIMEOUT)
+        .await
+        .unwrap();
+    connection
+        .fetch_file(&mut device, file, None, TIMEOUT, |_| {})
         .await
         .unwrap();
 }
@@ -256,7 +261,10 @@ async fn a_probe_waits_behind_an_upload() {
     let [mut device, host] = two_devices();
     let file = write_file(&mut device);
     let (mut connection, _) = connect(&mut device, host, None).await;
-    (connection.sync_until_level(&mut device, TIMEOUT).await).unwrap();
+    connection
+        .sync_until_level(&mut device, TIMEOUT)
+        .await
+        .unwrap();
 
     let version = write_note(&mut device, 600_000);
     connection.queue_versions(&mut device, &[version]);
@@ -321,6 +329,9 @@ async fn other_members_writes_do_not_keep_an_unanswered_request_open() {
     connection.queue_probe(&mut device, file);
     let has_expired = |device: &Replica| !device.sync().is_probing(&node);
     let limit = Duration::from_secs(40);
-    (connection.drive(&mut device, limit, has_expired).await).unwrap();
+    connection
+        .drive(&mut device, limit, has_expired)
+        .await
+        .unwrap();
     assert!(device.store().len() > 5);
 }

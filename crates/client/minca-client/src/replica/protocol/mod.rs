@@ -276,7 +276,9 @@ impl SyncMachine {
 
     /// Returns whether a peer has yet to acknowledge a version, including one that it requested.
     pub(crate) fn awaits_acknowledgement(&self, peer: &Did) -> bool {
-        (self.progress.get(peer)).is_some_and(Progress::awaits_acknowledgement)
+        self.progress
+            .get(peer)
+            .is_some_and(Progress::awaits_acknowledgement)
     }
 
     /// Halves the size of outgoing batches, as required after close code `1009` (04 §8).
@@ -402,7 +404,9 @@ impl SyncMachine {
     /// Returns whether a file is being fetched from a host that limits the rate. Such a download
     /// may make no progress for minutes.
     pub(crate) fn is_fetch_slowed(&self, from: &Did, file: &FileId) -> bool {
-        (self.peers.get(from)).is_some_and(|peer| peer.downloads.is_slowed(file))
+        self.peers
+            .get(from)
+            .is_some_and(|peer| peer.downloads.is_slowed(file))
     }
 
     /// Asks a peer whether it has a complete file, unless a probe is already in flight.
@@ -429,12 +433,16 @@ impl SyncMachine {
 
     /// Returns whether a [probe](SyncMachine::probe_file) awaits the peer's answer.
     pub(crate) fn is_probing(&self, peer: &Did) -> bool {
-        (self.peers.get(peer)).is_some_and(|peer| peer.probes.is_pending())
+        self.peers
+            .get(peer)
+            .is_some_and(|peer| peer.probes.is_pending())
     }
 
     /// Like [`is_probing`](SyncMachine::is_probing), for one file.
     pub(crate) fn is_probing_file(&self, peer: &Did, file: &FileId) -> bool {
-        (self.peers.get(peer)).is_some_and(|peer| peer.probes.is_pending_for(file))
+        self.peers
+            .get(peer)
+            .is_some_and(|peer| peer.probes.is_pending_for(file))
     }
 
     /// Returns what the latest connection has achieved, also after it has ended.

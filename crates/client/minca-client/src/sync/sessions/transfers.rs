@@ -223,8 +223,10 @@ impl UploadProgress<'_> {
         }
         self.reported = Some((chunks, Instant::now()));
 
-        let sent =
-            (self.files.iter()).map(|file| file.size.min(sync.bytes_served(&self.node, &file.id)));
+        let sent = self
+            .files
+            .iter()
+            .map(|file| file.size.min(sync.bytes_served(&self.node, &file.id)));
         let total = self.files.iter().map(|file| file.size).sum();
         self.uploaded.set(sent.sum(), total);
     }

@@ -260,7 +260,11 @@ impl DatabaseCopy<'_> {
 
     /// Copies the complete files of `space` that the bucket lacks, and returns their number.
     async fn copy_files(&self, space: &ContentId) -> Result<u64> {
-        let present: HashSet<FileId> = (self.bucket.list_files(space).await?.iter())
+        let present: HashSet<FileId> = self
+            .bucket
+            .list_files(space)
+            .await?
+            .iter()
             .filter(|file| file.has_list && file.size > 0)
             .map(|file| file.location.file)
             .collect();

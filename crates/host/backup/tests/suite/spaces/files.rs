@@ -437,7 +437,9 @@ async fn scrub_changes(host: &Host) -> backup::ScrubReport {
     begun.await.unwrap();
 
     let scrubber = Scrubber::new(store, bucket, space, ScrubThrottle::unlimited());
-    let slice = (scrubber.after_survey(survey.checked())).slice(ScrubPosition::default());
+    let slice = scrubber
+        .after_survey(survey.checked())
+        .slice(ScrubPosition::default());
     slice.await.unwrap().unwrap()
 }
 
@@ -468,7 +470,11 @@ async fn an_incremental_scrub_reads_only_new_replaced_and_missing_files(backend:
 
     let report = scrub_changes(&host).await;
     assert_eq!(report.files, 3);
-    let found: Vec<_> = (report.inconsistencies.iter().map(|found| &found.kind)).collect();
+    let found: Vec<_> = report
+        .inconsistencies
+        .iter()
+        .map(|found| &found.kind)
+        .collect();
     for (file, fault) in [
         (&old[3], FileFault::Corrupt),
         (&old[7], FileFault::Missing),

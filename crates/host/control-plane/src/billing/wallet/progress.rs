@@ -121,8 +121,9 @@ impl Position {
     /// The blocks that the first read has skipped and the second has not reached, and those that
     /// the second has skipped.
     fn skipped(&self) -> Option<SkippedBlocks> {
-        let first =
-            (self.skipped_by(ChainRead::First)).filter(|blocks| self.awaits_second_read(blocks));
+        let first = self
+            .skipped_by(ChainRead::First)
+            .filter(|blocks| self.awaits_second_read(blocks));
         SkippedBlocks::union(first, self.skipped_by(ChainRead::Second))
     }
 
@@ -132,9 +133,11 @@ impl Position {
 
     /// The host has read all blocks before this time twice, in seconds since 1970.
     fn settled_until(&self) -> u64 {
-        let read_until =
-            (self.read_until(ChainRead::First)).min(self.read_until(ChainRead::Second));
-        (self.skipped()).map_or(read_until, |blocks| blocks.since.min(read_until))
+        let read_until = self
+            .read_until(ChainRead::First)
+            .min(self.read_until(ChainRead::Second));
+        self.skipped()
+            .map_or(read_until, |blocks| blocks.since.min(read_until))
     }
 }
 
@@ -144,7 +147,9 @@ impl ScanStatus {
     /// # Errors
     /// The database failed.
     pub async fn load(store: &Store, receiver: Receiver) -> Result<Option<ScanStatus>, StoreError> {
-        let Some(checkpoint) = (store.wallet_record(&WalletKey::Checkpoint(receiver).id())).await?
+        let Some(checkpoint) = store
+            .wallet_record(&WalletKey::Checkpoint(receiver).id())
+            .await?
         else {
             return Ok(None);
         };
@@ -155,7 +160,9 @@ impl ScanStatus {
         }
         let position = Position::load(store, checkpoint).await?;
         Ok(position.map(|position| ScanStatus {
-            read_until: (position.cursor(ChainRead::First)).map(|cursor| cursor.read_until),
+            read_until: position
+                .cursor(ChainRead::First)
+                .map(|cursor| cursor.read_until),
             checkpoint_time: position.checkpoint_time,
             failures,
             skipped: position.skipped(),
@@ -336,13 +343,17 @@ impl ScanProgress<'_> {
         // Take the earlier of the chain's time and the host's, so one fast clock allows no
         // deletion.
         cursor.read_until = safe.timestamp.min(now);
-        cursor.skipped = (cursor.skipped).filter(|blocks| position.awaits_second_read(blocks));
+        cursor.skipped = cursor
+            .skipped
+            .filter(|blocks| position.awaits_second_read(blocks));
 
         let reached = Position {
             first: Some(cursor),
             ..*position
         };
-        let time = (reached.settled_until()).saturating_sub(CHECKPOINT_LAG_SECONDS);
+        let time = reached
+            .settled_until()
+            .saturating_sub(CHECKPOINT_LAG_SECONDS);
         let is_old = time.saturating_sub(position.checkpoint_time) >= CHECKPOINT_LAG_SECONDS;
         let is_from_wrong_clock = position.checkpoint_time > now;
         if is_old || is_from_wrong_clock {

@@ -215,7 +215,9 @@ pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, Web
         object["mode"] == "payment" || object["billing_reason"] == "subscription_create";
     let purpose = is_started_by_payer.then(|| PaymentPurpose {
         started_at: started_at(object, metadata).unwrap_or(u64::MAX),
-        offer: (metadata[OFFER_KEY].as_str()).and_then(|text| Money::parse_payment(text).ok()),
+        offer: metadata[OFFER_KEY]
+            .as_str()
+            .and_then(|text| Money::parse_payment(text).ok()),
     });
     Ok(Some(Transfer {
         subscription,
@@ -292,7 +294,8 @@ pub(super) fn renewal_id(object: &Value, host: Did) -> Result<Option<String>, We
     }
 
     let details = subscription_details(object);
-    let (id, metadata) = match (details["subscription"].as_str())
+    let (id, metadata) = match details["subscription"]
+        .as_str()
         .or(object["subscription"].as_str())
     {
         Some(id) => (Some(id), &details["metadata"]),
@@ -306,7 +309,9 @@ pub(super) fn renewal_id(object: &Value, host: Did) -> Result<Option<String>, We
 /// from the session's metadata. A session for a monthly payment lacks it there, so the id then
 /// comes from the session's `client_reference_id`.
 pub(super) fn unpaid_payee(session: &Value) -> Option<SubscriptionId> {
-    let id = (session["metadata"][FUND_KEY].as_str()).or(session["client_reference_id"].as_str());
+    let id = session["metadata"][FUND_KEY]
+        .as_str()
+        .or(session["client_reference_id"].as_str());
     SubscriptionId::parse(id.filter(|_| session["payment_status"] == "unpaid")?).ok()
 }
 
@@ -346,7 +351,9 @@ pub(super) fn renewal(
 pub(super) fn has_ended(object: &Value) -> bool {
     // Stripe goes on charging until `cancel_at`, which can be many periods ahead.
     let is_cancelled = object["cancel_at_period_end"] == true
-        || (object["cancel_at"].as_u64()).is_some_and(|at| Some(at) <= period_end(object));
+        || object["cancel_at"]
+            .as_u64()
+            .is_some_and(|at| Some(at) <= period_end(object));
 
     is_cancelled
         || !matches!(
@@ -365,7 +372,9 @@ fn started_at(object: &Value, metadata: &Value) -> Option<u64> {
 
 fn period_end(renewal: &Value) -> Option<u64> {
     let item = &renewal["items"]["data"][0];
-    (item["current_period_end"].as_u64()).or(renewal["current_period_end"].as_u64())
+    item["current_period_end"]
+        .as_u64()
+        .or(renewal["current_period_end"].as_u64())
 }
 
 /// Whether Stripe has given up on an invoice, or cannot finalize it, for example without a tax
@@ -401,7 +410,9 @@ pub(super) fn subscription_details(invoice: &Value) -> &Value {
 /// Returns the subscription that an object's metadata names, unless the metadata names another host
 /// than `host`.
 pub(super) fn payee(metadata: &Value, host: Did) -> Result<Option<SubscriptionId>, WebhookError> {
-    let is_ours = (metadata[HOST_KEY].as_str()).is_none_or(|payee| payee == host.to_string());
+    let is_ours = metadata[HOST_KEY]
+        .as_str()
+        .is_none_or(|payee| payee == host.to_string());
     let id = metadata[FUND_KEY].as_str().filter(|_| is_ours);
     let id = id.map(SubscriptionId::parse).transpose();
     id.map_err(|_| WebhookError::Invalid("its metadata has a malformed subscription id"))

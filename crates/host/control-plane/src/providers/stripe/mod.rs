@@ -108,7 +108,9 @@ impl Stripe {
 
     /// Whether an event or object has the same mode, live or test, as the API key.
     fn has_own_mode(&self, object: &Value) -> bool {
-        (object["livemode"].as_bool()).is_none_or(|is_live| is_live == self.is_live())
+        object["livemode"]
+            .as_bool()
+            .is_none_or(|is_live| is_live == self.is_live())
     }
 
     /// Returns the transfer for a paid session or invoice, with the state of its monthly payment.
@@ -325,7 +327,12 @@ impl PaymentProvider for Stripe {
 
         let offer = checkout.offer.map(|amount| amount.to_string());
         form.extend(offer.as_deref().map(|amount| (&*offer_key, amount)));
-        form.extend((checkout.note.as_deref()).map(|note| ("custom_text[submit][message]", note)));
+        form.extend(
+            checkout
+                .note
+                .as_deref()
+                .map(|note| ("custom_text[submit][message]", note)),
+        );
 
         let remind_key = format!("metadata[{REMIND_KEY}]");
         if let Some(note) = checkout.mail_note {

@@ -752,7 +752,9 @@ impl Simulation {
             let is_active = now() < START + ACTIVE_DAYS * DAY;
 
             for life in &mut lives {
-                (self.world.inbox).set_bouncing(&life.user.address, is_down && self.is_bouncing);
+                self.world
+                    .inbox
+                    .set_bouncing(&life.user.address, is_down && self.is_bouncing);
                 self.run_stripe(life).await;
                 if life.is_saver
                     && is_active
@@ -791,7 +793,8 @@ impl Simulation {
                 for life in &mut lives {
                     life.note(fault);
                     life.has_collection_ended &= fault != "reconciliation";
-                    (life.storage.iter_mut())
+                    life.storage
+                        .iter_mut()
                         .for_each(|storage| storage.is_excused |= !is_harmless);
                 }
                 self.check(&mut lives).await;

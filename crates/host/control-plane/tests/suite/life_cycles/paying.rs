@@ -16,7 +16,9 @@ async fn a_bank_debit_of_the_quoted_amount_keeps_the_data_although_it_settles_af
     let (mut world, user) = lapsed_customer().await;
     world.run_until(89).await;
     let amount = user.last_mail(&world).amount().unwrap();
-    let debit = (world.stripe).start_debit(&user.checkout(&world, amount, false).await.unwrap());
+    let debit = world
+        .stripe
+        .start_debit(&user.checkout(&world, amount, false).await.unwrap());
     world.deliver(&debit.events).await;
     world.run_until(104).await;
     world.deliver(&world.stripe.settle(&debit).events).await;
@@ -35,7 +37,9 @@ async fn a_bank_debit_that_began_before_the_lapse_ends_it_without_a_charge() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
     world.run_until(59).await;
-    let debit = (world.stripe).start_debit(&user.checkout(&world, 6, false).await.unwrap());
+    let debit = world
+        .stripe
+        .start_debit(&user.checkout(&world, 6, false).await.unwrap());
     world.run_until(70).await;
     world.deliver(&world.stripe.settle(&debit).events).await;
     assert!(world.is_hosted(user.space).await && user.offline_cents(&world).await == 0);
@@ -252,7 +256,9 @@ async fn an_address_that_bounces_for_days_gets_only_the_final_warning() {
 async fn the_refund_of_a_debit_that_never_settled_credits_nothing() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
-    let debit = (world.stripe).start_debit(&user.checkout(&world, 40, false).await.unwrap());
+    let debit = world
+        .stripe
+        .start_debit(&user.checkout(&world, 40, false).await.unwrap());
     let refund = world.stripe.refund(&debit, 4_000);
     let cancellation = world.stripe.reinstate(&refund);
     world.deliver(&[refund, cancellation]).await;

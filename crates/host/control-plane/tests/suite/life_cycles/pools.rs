@@ -128,7 +128,10 @@ async fn support_sees_both_subscriptions_and_their_size_once() {
     let search = format!("search?q={}", first.account.did());
     let found = world.admin("GET", &search, Value::Null).await;
     let found = found["subscriptions"].as_array().unwrap();
-    let bytes: Vec<u64> = (found.iter().map(|view| view["bytes"].as_u64().unwrap())).collect();
+    let bytes: Vec<u64> = found
+        .iter()
+        .map(|view| view["bytes"].as_u64().unwrap())
+        .collect();
     assert_eq!((bytes.len(), bytes.iter().sum()), (2, MB));
     for (user, other) in [(&first, &second), (&second, &first)] {
         assert_eq!(user.status(&world).await["bytes"], MB);
@@ -229,7 +232,10 @@ async fn check_pool(world: &World, user: &User, context: &str) {
         .collect();
     assert!(charged.len() <= 1, "charged twice: {context}");
 
-    if !(members.iter()).any(|member| member.is_served() && has_money(member)) {
+    if !members
+        .iter()
+        .any(|member| member.is_served() && has_money(member))
+    {
         return;
     }
     assert!(world.is_hosted(user.space).await, "offline: {context}");
@@ -273,7 +279,10 @@ async fn random_members_pay_once_and_stay_in_service_while_any_has_money() {
                     let refund = world.stripe.refund(&payment, payment.cents);
                     world.deliver(&[refund]).await;
                 }
-                9 if (world.store().subscriptions_for(&first.carry_space).await)
+                9 if world
+                    .store()
+                    .subscriptions_for(&first.carry_space)
+                    .await
                     .is_ok_and(|members| members.len() > 1) =>
                 {
                     world.erase(&user.id()).await;

@@ -294,7 +294,9 @@ async fn run(seed: u64) -> (usize, usize) {
 #[ignore = "slow: ./test core"]
 async fn every_stated_date_and_quote_comes_true() {
     let default = testkit::sample_or_all(CHANGES.len() as u64 * USERS_PER_HOST, 2_000);
-    let hosts = (setting("LIFE_CYCLES").unwrap_or(default)).div_ceil(USERS_PER_HOST);
+    let hosts = setting("LIFE_CYCLES")
+        .unwrap_or(default)
+        .div_ceil(USERS_PER_HOST);
     let mut dates = 0;
     let mut quotes = 0;
     for seed in (setting("FIRST_SEED").unwrap_or(0)..).take(hosts as usize) {

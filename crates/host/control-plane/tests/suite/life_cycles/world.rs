@@ -702,7 +702,10 @@ impl World {
             .await
             .unwrap();
         // A test may have made the bucket fail.
-        let _ = (self.bucket.put_heartbeat(host_time(), &secret(), [0; 12])).await;
+        let _ = self
+            .bucket
+            .put_heartbeat(host_time(), &secret(), [0; 12])
+            .await;
     }
 
     /// Runs the jobs once a day until `day`, counted from the start.

@@ -177,7 +177,9 @@ impl Host {
         let store = Arc::clone(&self.store);
         let bucket = self.bucket.clone();
         let policy = self.policy.clone();
-        let provider = (self.takes_payments).then(|| Arc::new(provider(self.stripe.url())) as _);
+        let provider = self
+            .takes_payments
+            .then(|| Arc::new(provider(self.stripe.url())) as _);
         SubscriptionService::new(store, bucket, secret(), policy, now)
             .with_payments(provider, key("host").did())
     }

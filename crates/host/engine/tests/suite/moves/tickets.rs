@@ -134,7 +134,7 @@ fn a_who_withdraws_the_ticket_until_its_note_is_checked() {
 fn a_reconcile_withdraws_the_ticket_until_it_is_answered() {
     let mut fixture = Fixture::new();
     fixture.connect();
-    let items = (fixture.host.rows).items("app.note", Depth::Full, &Span::ALL);
+    let items = fixture.host.rows.items("app.note", Depth::Full, &Span::ALL);
     let items: SortedItems = items.into_iter().collect();
     // The engine must read its items for the first request, and answers the second at once.
     for id in [1, 2] {
@@ -202,7 +202,9 @@ fn a_request_that_follows_a_reattachment_waits_for_the_access_check() {
     // The check waits for this change to be committed.
     let change = fixture.founder.assign(&key(4).did(), "guest", true, &[]);
     fixture.host.push(FOUNDER, &change);
-    (fixture.host).run_except(|effect| matches!(effect, Effect::Commit { .. }));
+    fixture
+        .host
+        .run_except(|effect| matches!(effect, Effect::Commit { .. }));
 
     fixture.reattach(&ticket);
     fixture.host.receive_sync(PEER, fixture.want());

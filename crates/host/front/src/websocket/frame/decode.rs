@@ -120,7 +120,9 @@ impl OpenMessage {
     fn inflate(&mut self, limit: usize) -> Result<usize, FrameError> {
         // One byte beyond the limit shows that the message exceeds it.
         let max_growth = limit.saturating_add(1).saturating_sub(self.buffer.len());
-        let room = (self.buffer.len())
+        let room = self
+            .buffer
+            .len()
             .clamp(INITIAL_CAPACITY, MAX_INFLATE_STEP)
             .min(max_growth);
         self.reserve(room, max_growth);

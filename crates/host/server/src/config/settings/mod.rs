@@ -256,7 +256,11 @@ impl Config {
             &link.ca_file,
         ];
         let mail = [&mail.url_file, &mail.ca_file].into_iter().flatten();
-        (files.into_iter().flatten().map(Path::new)).chain(mail.map(PathBuf::as_path))
+        files
+            .into_iter()
+            .flatten()
+            .map(Path::new)
+            .chain(mail.map(PathBuf::as_path))
     }
 
     /// A copy with the defaults that depend on other settings filled in.

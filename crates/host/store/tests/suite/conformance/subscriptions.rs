@@ -480,7 +480,11 @@ pub(crate) async fn random_subscription_writes_match_the_model(store: &Store) {
                 .await;
             marked.unwrap();
             let id = subscription.id.to_string();
-            if (model.subscriptions.get(&id)).is_some_and(|entry| entry.revision == backed_up) {
+            if model
+                .subscriptions
+                .get(&id)
+                .is_some_and(|entry| entry.revision == backed_up)
+            {
                 model.backed_up.insert(id, backed_up);
             }
         }

@@ -138,9 +138,9 @@ async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from
     store.next_collection(&space_id, 0).await.unwrap();
     store.run_page(&space_id, 1, None, 5).await.unwrap();
     store.version_ids(&space_id, None, 5).await.unwrap();
-    (store
+    store
         .finish_scrub(lease, &space_id, 1, &Default::default())
-        .await)
+        .await
         .unwrap();
 
     store.flush_backlog(&space_id).await.unwrap();

@@ -161,9 +161,9 @@ async fn a_page_of_a_recovery_needs_the_lease_of_each_of_its_shards() {
         let results = [
             store.invalidate_spaces(leases, None, 9).await.map(drop),
             store.update_stale_spaces(leases, &backups).await.map(drop),
-            (store
+            store
                 .schedule_restores_in_shards(leases, &backups, selection)
-                .await)
+                .await
                 .map(drop),
         ];
         for result in results {

@@ -113,7 +113,8 @@ impl Model {
                         copies.iter().for_each(|copy| flip_bit(copy));
                         *is_damaged = true;
                     } else {
-                        (copies.iter())
+                        copies
+                            .iter()
                             .for_each(|copy| drop(fs::remove_file(copy.with_extension("list"))));
                     }
                 }

@@ -264,7 +264,8 @@ impl World {
     }
 
     pub fn document(&self) -> PathBuf {
-        (self.root()).join(format!("bucket/host/carried/{}.json", self.space.id()))
+        self.root()
+            .join(format!("bucket/host/carried/{}.json", self.space.id()))
     }
 
     /// The objects that hold the content of `file`, whether intact or not.

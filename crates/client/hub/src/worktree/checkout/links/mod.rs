@@ -73,7 +73,10 @@ impl<'a> LinkPlan<'a> {
         }
         for entry in links_of(changes.wanted) {
             let blob = entry.blob.unwrap_or(BlobId::EMPTY);
-            let target = (known.get(&blob).cloned()).map_or_else(|| blobs.read_target(blob), Ok);
+            let target = known
+                .get(&blob)
+                .cloned()
+                .map_or_else(|| blobs.read_target(blob), Ok);
             plan.targets.insert(entry.node, target);
         }
 
@@ -91,7 +94,9 @@ impl<'a> LinkPlan<'a> {
             }
         }
         plan.wanted.sort();
-        (tree.index.entries).retain(|entry| !forgotten.contains(&entry.node));
+        tree.index
+            .entries
+            .retain(|entry| !forgotten.contains(&entry.node));
         Ok(plan)
     }
 
@@ -100,7 +105,9 @@ impl<'a> LinkPlan<'a> {
         let changes = self.changes;
         let is_new = |new: &Entry| changes.of(new.node).is_some_and(|new| new.from.is_none());
         let same_path = changes.wanted.entry_at(&entry.path);
-        (changes.after(entry)).or(same_path.filter(|new| new.is_link() && is_new(new)))
+        changes
+            .after(entry)
+            .or(same_path.filter(|new| new.is_link() && is_new(new)))
     }
 
     /// Makes the other phases take the link `entry` for its successor, with the target `blob`.
@@ -146,7 +153,10 @@ impl<'a> LinkPlan<'a> {
 
         // A visit to a version without the link is no deletion.
         let is_deleted_by_account = !self.changes.wanted.is_pinned()
-            && (self.changes.of(entry.node)).is_some_and(|change| change.cause.is_own());
+            && self
+                .changes
+                .of(entry.node)
+                .is_some_and(|change| change.cause.is_own());
         let is_deleted = new.is_none() && (is_expendable || (is_intact && is_deleted_by_account));
         if is_written || is_deleted {
             self.guard.exempt.insert(&entry.path);
@@ -154,7 +164,8 @@ impl<'a> LinkPlan<'a> {
             tree.blocked.insert(entry.path.clone(), Reason::OwnLink);
         }
 
-        (self.replaceable).extend(new.filter(|_| is_expendable).map(|new| new.node));
+        self.replaceable
+            .extend(new.filter(|_| is_expendable).map(|new| new.node));
         let is_reverted =
             self.mode.local_changes == LocalChanges::Discard && is_expendable && !is_moving;
         self.keep(entry, is_reverted.then_some(target).or(entry.blob));
@@ -205,11 +216,14 @@ impl<'a> LinkPlan<'a> {
             before_change()?;
             if let Err(reason) = disk.remove(path) {
                 tree.blocked.insert(path.to_owned(), reason);
-                (tree.immovable).extend(ancestors(path).filter_map(|at| tree.index.node_at(at)));
+                tree.immovable
+                    .extend(ancestors(path).filter_map(|at| tree.index.node_at(at)));
             }
         }
         let (links, removed) = disk.finish()?;
-        (tree.index.entries).retain(|entry| !entry.is_link() || links.contains_key(&entry.path));
+        tree.index
+            .entries
+            .retain(|entry| !entry.is_link() || links.contains_key(&entry.path));
         tree.count += removed.len();
         self.guard.note_change("", "");
         Ok(())
@@ -256,7 +270,9 @@ impl<'a> LinkPlan<'a> {
             before_change()?;
             let removed = disk.remove(&path);
             checkout.removed += usize::from(removed.is_ok());
-            (refused.entry(path)).or_insert(removed.err().unwrap_or(Reason::UnsafeLink));
+            refused
+                .entry(path)
+                .or_insert(removed.err().unwrap_or(Reason::UnsafeLink));
         }
 
         let (links, changed) = disk.finish()?;
@@ -304,7 +320,9 @@ impl<'a> LinkPlan<'a> {
         }?;
 
         let is_tracked = |at: &str| disk.is_tracked(at);
-        let is_permitted = (self.guard).permits(path, path, Some(&target), rules, is_tracked);
+        let is_permitted = self
+            .guard
+            .permits(path, path, Some(&target), rules, is_tracked);
         is_permitted.then_some(target).ok_or(Reason::OwnLink)
     }
 }

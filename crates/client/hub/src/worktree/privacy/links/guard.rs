@@ -59,7 +59,9 @@ impl<'a> LinkGuard<'a> {
             return;
         }
         let is_relevant = |child: &DirEntry| {
-            let directory = (self.inside(child.path())).filter(|_| child.file_type().is_dir());
+            let directory = self
+                .inside(child.path())
+                .filter(|_| child.file_type().is_dir());
             child.file_type().is_symlink() || directory.is_some_and(|at| self.is_searched(at))
         };
         let all = WalkDir::new(&self.root).min_depth(1).into_iter();
@@ -162,7 +164,8 @@ impl<'a> LinkGuard<'a> {
         let mut links = self.links.take();
         for link in links.iter_mut().flatten() {
             // What takes the place of its home may be private.
-            (link.home).take_if(|home| home.starts_with(&to) && !home.starts_with(&from));
+            link.home
+                .take_if(|home| home.starts_with(&to) && !home.starts_with(&from));
             link.home = link.home.as_deref().map(after);
             if link.way.contains(&from) || link.way.contains(&to) {
                 link.path = after(&link.path);

@@ -37,7 +37,11 @@ pub(in crate::worktree) fn parse_target<'a>(
 /// Returns the path that a link at `path` names, without regard to other links.
 pub(in crate::worktree) fn destination(path: &str, target: &[u8]) -> Option<String> {
     let (start, names) = parse_target(path, target)?;
-    Some((names.iter()).fold(start.to_owned(), |at, name| join(&at, name)))
+    Some(
+        names
+            .iter()
+            .fold(start.to_owned(), |at, name| join(&at, name)),
+    )
 }
 
 /// Whether the link at `path` names something in an untracked directory above it. No member can

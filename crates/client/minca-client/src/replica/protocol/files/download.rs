@@ -126,7 +126,8 @@ impl Downloads {
 
     /// Returns whether a file is being fetched from a host that limits the rate.
     pub(in crate::replica::protocol) fn is_slowed(&self, file: &FileId) -> bool {
-        (self.position(file)).is_some_and(|index| self.active[index].is_slowed)
+        self.position(file)
+            .is_some_and(|index| self.active[index].is_slowed)
     }
 
     /// Returns whether any file is being fetched.

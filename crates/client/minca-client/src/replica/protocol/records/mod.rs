@@ -518,7 +518,9 @@ fn is_unmarked_excerpt(hello: &Hello) -> bool {
 /// Responds to a `want` with the requested versions that are stored and not in transit.
 pub(super) fn respond_to_want(want: &Want, store: &LocalStore, cx: &mut Context) {
     let mut ids = Vec::new();
-    let available = (want.ids.iter())
+    let available = want
+        .ids
+        .iter()
         .filter(|id| !cx.progress.take_in_transit(id, cx.now))
         .filter_map(|id| store.get(id))
         .inspect(|version| ids.push(version.id()));

@@ -93,7 +93,10 @@ impl Wants {
     }
 
     fn enqueue(&mut self, collection: &Arc<str>, mut ids: Vec<ContentId>) {
-        if let Some(last) = (self.queue).pop_back_if(|last| last.collection == *collection) {
+        if let Some(last) = self
+            .queue
+            .pop_back_if(|last| last.collection == *collection)
+        {
             self.queued_bytes -= last.memory();
             ids.splice(..0, last.ids);
         }

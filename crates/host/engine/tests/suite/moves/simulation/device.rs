@@ -191,7 +191,10 @@ impl Device {
         }
         let socket = self.socket.as_mut().unwrap();
         let answered = answered_request(&message);
-        let position = (socket.requests.iter()).position(|request| Some(request.id) == answered);
+        let position = socket
+            .requests
+            .iter()
+            .position(|request| Some(request.id) == answered);
         let request = position.map(|index| socket.requests.remove(index));
         let earlier_writes = &socket.writes[..request.map_or(0, |request| request.earlier_writes)];
         let milestone = match message {

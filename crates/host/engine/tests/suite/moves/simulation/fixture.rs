@@ -101,7 +101,9 @@ impl Fixture {
         let count = 2 * DEVICES as u64 + 1;
         let mut dids: Vec<_> = (0..count).map(|number| key(900 + number).did()).collect();
         dids.sort_unstable();
-        let accounts: Vec<_> = (keys.iter().enumerate())
+        let accounts: Vec<_> = keys
+            .iter()
+            .enumerate()
             .map(|(index, key)| Account {
                 key: key.clone(),
                 did: key.did(),
@@ -140,10 +142,14 @@ impl Fixture {
 
     /// The read key of the latest key change that satisfies `is_known`, or else the first key.
     pub fn latest_key(&self, is_known: impl Fn(&Object) -> bool) -> Option<Did> {
-        let changed = (self.changes.iter().rev()).find_map(|(change, version)| match change {
-            Change::NewKey(read_key) if is_known(version) => Some(*read_key),
-            _ => None,
-        });
+        let changed = self
+            .changes
+            .iter()
+            .rev()
+            .find_map(|(change, version)| match change {
+                Change::NewKey(read_key) if is_known(version) => Some(*read_key),
+                _ => None,
+            });
         changed.or(self.space.read_key().copied())
     }
 

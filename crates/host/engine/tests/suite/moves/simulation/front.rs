@@ -100,7 +100,11 @@ impl Front {
             return;
         };
         for socket in &mut self.sockets {
-            if (socket.connection.as_ref()).is_some_and(|connection| connection.worker != owner) {
+            if socket
+                .connection
+                .as_ref()
+                .is_some_and(|connection| connection.worker != owner)
+            {
                 let deadline = context.now() + MOVE_GRACE;
                 socket.on_worker_lost(Signal::Moved(context.instant(deadline)), context);
                 let timer = Step::Front(FrontInput::Timer(socket.id()));
@@ -125,7 +129,9 @@ impl Front {
     }
 
     pub fn check_replies(&self, context: &Context<'_>) -> Result<(), Violation> {
-        (self.sockets.iter()).try_for_each(|socket| socket.check_replies(context))
+        self.sockets
+            .iter()
+            .try_for_each(|socket| socket.check_replies(context))
     }
 }
 
@@ -184,11 +190,15 @@ impl Socket {
     }
 
     fn uses(&self, id: ConnectionId) -> bool {
-        (self.connection.as_ref()).is_some_and(|connection| connection.id == id)
+        self.connection
+            .as_ref()
+            .is_some_and(|connection| connection.id == id)
     }
 
     fn is_admitted(&self) -> bool {
-        (self.connection.as_ref()).is_some_and(|connection| connection.is_admitted)
+        self.connection
+            .as_ref()
+            .is_some_and(|connection| connection.is_admitted)
     }
 
     fn relay(&mut self) -> &mut Relay {
@@ -317,7 +327,9 @@ impl Socket {
         let was_parked = self.relay().is_parked();
         if let Content::Writes(versions) = &content {
             for version in versions {
-                (context.checks).on_write_read(self.handshake.device, self.id(), *version);
+                context
+                    .checks
+                    .on_write_read(self.handshake.device, self.id(), *version);
             }
         }
         let now = context.instant(context.now());
@@ -343,8 +355,10 @@ impl Socket {
     fn forward(&mut self, id: ConnectionId, message: ToWorker, context: &mut Context<'_>) {
         // The address identifies a message, because two uploads may have equal bytes.
         if let ToWorker::Message { bytes, .. } = &message
-            && let Some(tracked) =
-                (self.tracked.iter_mut()).find(|tracked| tracked.bytes.as_ptr() == bytes.as_ptr())
+            && let Some(tracked) = self
+                .tracked
+                .iter_mut()
+                .find(|tracked| tracked.bytes.as_ptr() == bytes.as_ptr())
         {
             let is_resent = tracked.sent_at.replace(context.now()).is_some();
             if let Content::Writes(_) = &tracked.content {
@@ -427,7 +441,11 @@ impl Socket {
     /// answer.
     fn request_admission(&mut self, owner: Option<usize>, context: &mut Context<'_>) {
         let request = self.relay.as_ref().and_then(Relay::request);
-        if (self.connection.as_ref()).is_some_and(|connection| connection.request == request) {
+        if self
+            .connection
+            .as_ref()
+            .is_some_and(|connection| connection.request == request)
+        {
             return;
         }
 
@@ -492,7 +510,9 @@ impl Socket {
                 .as_millis()
                 .try_into()
                 .unwrap();
-            (context.agenda).after(delay, Step::Front(FrontInput::Timer(self.id())));
+            context
+                .agenda
+                .after(delay, Step::Front(FrontInput::Timer(self.id())));
         }
         self.tell_device(DeviceInput::Closed(self.id()), context);
     }

@@ -59,7 +59,10 @@ impl Context<'_> {
     /// The connections that are still in use, or whose last messages may not be committed yet.
     pub fn active_connections(&self) -> Vec<ConnectionId> {
         let is_active = |link: &Link| {
-            !link.has_failed && (link.closed_at).is_none_or(|at| self.now() < at + COMMIT_TIME)
+            !link.has_failed
+                && link
+                    .closed_at
+                    .is_none_or(|at| self.now() < at + COMMIT_TIME)
         };
         let links = (0..).zip(&self.links).filter(|(_, link)| is_active(link));
         links.map(|(id, _)| ConnectionId(id)).collect()

@@ -96,7 +96,9 @@ impl Scenario {
         context.agenda.at(0, Step::Scenario(Action::Assign));
         for device in 0..DEVICES {
             let time = context.rng.random_range(0..2_000);
-            (context.agenda).at(time, Step::Device(device, DeviceInput::Start));
+            context
+                .agenda
+                .at(time, Step::Device(device, DeviceInput::Start));
         }
         let round_trip = 2 * (context.profile.link_delay + context.profile.io_delay);
         let mut time = 1_000;
@@ -113,7 +115,9 @@ impl Scenario {
         }
         let device = context.rng.random_range(0..DEVICES);
         let exit_at = context.rng.random_range(0..time);
-        (context.agenda).at(exit_at, Step::Scenario(Action::Exit(device)));
+        context
+            .agenda
+            .at(exit_at, Step::Scenario(Action::Exit(device)));
         let ends_at = time + LEASE_TTL;
         context.agenda.at(ends_at, Step::Scenario(Action::Calm));
         Scenario {
@@ -275,6 +279,8 @@ impl Scenario {
 fn lift_ceiling(workers: &[Worker], context: &mut Context<'_>) {
     context.store.is_full = false;
     for worker in 0..workers.len() {
-        (context.agenda).after(0, Step::Worker(worker, WorkerInput::RoomFreed));
+        context
+            .agenda
+            .after(0, Step::Worker(worker, WorkerInput::RoomFreed));
     }
 }

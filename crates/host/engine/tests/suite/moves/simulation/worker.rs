@@ -266,7 +266,9 @@ impl Worker {
             None => engine.joining_rank(&peer.session, peer.read_key, now),
         };
         if rank.is_none() {
-            (context.checks).on_refused(device, peer.read_key, &context.store);
+            context
+                .checks
+                .on_refused(device, peer.read_key, &context.store);
             let code = Close::NotAReader.code();
             return context.send_to_front(ToFront::Refused { connection, code });
         }
@@ -432,7 +434,9 @@ impl Worker {
             Effect::Close { peer, code } => {
                 let connection = ConnectionId(peer.0);
                 let peer = &self.peers[&connection];
-                (context.checks).on_refused(device_at(peer.address), peer.read_key, &context.store);
+                context
+                    .checks
+                    .on_refused(device_at(peer.address), peer.read_key, &context.store);
                 context.send_to_front(ToFront::Close { connection, code });
             }
             Effect::Commit { job, batch } => {

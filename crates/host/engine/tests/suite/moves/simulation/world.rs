@@ -136,7 +136,9 @@ impl<'a> World<'a> {
     fn check_settled(&self) -> Result<(), Violation> {
         self.front.check_replies(&self.context)?;
         self.context.checks.check_writes()?;
-        (self.devices.iter()).try_for_each(|device| device.check_settled(&self.context))
+        self.devices
+            .iter()
+            .try_for_each(|device| device.check_settled(&self.context))
     }
 
     #[allow(clippy::print_stdout, reason = "the trace of a selected seed")]
@@ -164,7 +166,8 @@ impl<'a> World<'a> {
             Step::Worker(worker, _) => self.workers[*worker].frozen_until,
             Step::Uplink(connection, _) => {
                 let link = self.context.link(*connection);
-                (link.stalled_until).max(self.workers[link.worker].frozen_until)
+                link.stalled_until
+                    .max(self.workers[link.worker].frozen_until)
             }
             Step::Downlink(connection, _) => self.context.link(*connection).stalled_until,
             Step::Scenario(_) | Step::Device(..) | Step::Front(_) | Step::Commit(_) => 0,
@@ -180,7 +183,8 @@ impl<'a> World<'a> {
         let context = &mut self.context;
         match step {
             Step::Scenario(action) => {
-                (self.scenario).perform(action, &mut self.devices, &mut self.workers, context);
+                self.scenario
+                    .perform(action, &mut self.devices, &mut self.workers, context);
             }
             Step::Device(device, input) => self.devices[device].handle(input, context),
             Step::Front(input) => self.front.handle(input, context),
@@ -215,6 +219,8 @@ impl<'a> World<'a> {
             event: Event::Committed { job, outcome },
         };
         let delay = context.io_delay();
-        (context.agenda).after(delay, Step::Worker(commit.worker, input));
+        context
+            .agenda
+            .after(delay, Step::Worker(commit.worker, input));
     }
 }

@@ -342,7 +342,8 @@ impl FromRow for KeptSpace {
                 scrubbed_at: row.get("scrubbed_at")?,
                 started_at: row.get("scrub_started_at")?,
                 cursor: row.get("scrub_cursor")?,
-                intact_scrubs: (row.get::<Option<i32>>("skipped_scrubs")?)
+                intact_scrubs: row
+                    .get::<Option<i32>>("skipped_scrubs")?
                     .and_then(|count| count.try_into().ok()),
             },
         })
