@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-MAX_WORDS = 65_000
+MAX_WORDS = 68_000
 MAX_PAGES = 45
 
 

@@ -23,14 +23,14 @@ class ManualSizeTest(unittest.TestCase):
         self.assertEqual(count_words("# A title\r\n\n| front-end |\t`a  b` |\n"), 9)
 
     def test_a_manual_at_both_limits_passes(self):
-        self.assertEqual(errors(manual(45, 65_000)), [])
+        self.assertEqual(errors(manual(45, 68_000)), [])
 
     def test_one_more_word_fails_and_names_the_longest_page_first(self):
-        [error] = errors(manual(45, 65_001))
-        self.assertIn("65,001 words: remove at least 1. The longest pages: docs/long.md (64,957)", error)
+        [error] = errors(manual(45, 68_001))
+        self.assertIn("68,001 words: remove at least 1. The longest pages: docs/long.md (67,957)", error)
 
     def test_one_more_page_fails(self):
-        self.assertEqual(errors(manual(46, 65_000)), ["the manual has 46 pages: merge or remove at least 1"])
+        self.assertEqual(errors(manual(46, 68_000)), ["the manual has 46 pages: merge or remove at least 1"])
 
     def test_both_limits_are_reported_together(self):
-        self.assertEqual(len(errors(manual(46, 65_001))), 2)
+        self.assertEqual(len(errors(manual(46, 68_001))), 2)
