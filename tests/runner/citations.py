@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 # Migrations and fixtures never change, and the tests of the checks cite pages that do not exist.
 EXEMPT = re.compile(r"migrations/|tests/data/fixtures/|(docs/site|tests/runner)/test_\w+\.py")
 
+CITING = re.compile(r"docs/|CONTRIBUTING|(?i:decision)")
 # A line break, with the marks that continue a string or a comment.
 LINE_BREAK = re.compile(r"\\?\n[ \t]*(?://[/!]?|#|--)?")
 URL = re.compile(r"\bhttps?://[^\s\"'<>)]+")
@@ -44,7 +45,8 @@ class Manual:
 
     def stale_citations(self, name: str, text: str) -> Iterator[str]:
         """Yields an error, as `name:line: message`, for each stale citation in a file's text."""
-        if EXEMPT.match(name):
+        # Most files cite nothing, and the patterns are slow.
+        if EXEMPT.match(name) or not CITING.search(text):
             return
 
         # Spaces replace what is removed, so that an offset still gives the line.
