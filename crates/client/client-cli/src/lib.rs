@@ -9,3 +9,12 @@
 pub mod demo;
 pub mod load;
 pub mod member;
+
+/// What the tests in `tests/suite/units` need beyond the public items.
+#[doc(hidden)]
+pub mod internals {
+    pub use crate::member::files::describe_failure;
+    pub use crate::member::files::progress::FileProgress;
+    pub use crate::member::hints::explain;
+    pub use crate::member::hosts::status::{ShownLimits, format_age, format_status};
+}

@@ -297,7 +297,7 @@ impl Admin {
 
 /// Returns the faults of this process and of the cluster, the most severe first. The console's
 /// overview and every subscription's diagnosis show this list.
-pub(super) fn host_findings(status: &HostStatus, cluster: &ClusterView) -> Vec<FindingView> {
+pub fn host_findings(status: &HostStatus, cluster: &ClusterView) -> Vec<FindingView> {
     let mut findings = Vec::new();
     for text in describe_outages(cluster) {
         findings.push(FindingView::new(Severity::Blocking, text));
@@ -529,35 +529,4 @@ fn activity_finding(spaces: &[SpaceStateView], now: u64) -> Option<FindingView> 
         "{observation} Check the host's address in the app, and that the user's IP address is not suspended."
     );
     Some(FindingView::new(Severity::Warning, text))
-}
-
-#[cfg(test)]
-mod tests {
-    use store::ClusterSnapshot;
-
-    use super::*;
-
-    #[test]
-    fn the_failed_checks_of_the_process_are_findings() {
-        let cluster = ClusterView::from(&ClusterSnapshot::default());
-        assert!(host_findings(&HostStatus::default(), &cluster).is_empty());
-
-        let status = HostStatus {
-            faults: vec!["the database is read-only".to_owned()],
-            url_warning: Some("the address is unreachable".to_owned()),
-            ..HostStatus::default()
-        };
-        let findings = host_findings(&status, &cluster);
-        assert_eq!(findings[0].severity, Severity::Blocking);
-        assert!(findings[0].text.contains("the database is read-only"));
-        assert_eq!(findings[1].severity, Severity::Warning);
-        assert!(findings[1].text.contains("the address is unreachable"));
-
-        let status = HostStatus {
-            is_upgrade_damaged: true,
-            ..status
-        };
-        let findings = host_findings(&status, &cluster);
-        assert_eq!(findings[1].severity, Severity::Blocking);
-    }
 }

@@ -15,9 +15,9 @@ use crate::explanation::ExplainError;
 /// A failed admin request. The message may identify a user's account or space, because only
 /// operators read it.
 #[derive(Clone, Debug)]
-pub(super) struct AdminError {
-    pub(super) status: StatusCode,
-    pub(super) message: String,
+pub struct AdminError {
+    pub status: StatusCode,
+    pub message: String,
 }
 
 impl AdminError {
@@ -29,7 +29,7 @@ impl AdminError {
     }
 
     /// 422: an argument is invalid.
-    pub(super) fn invalid(message: impl ToString) -> AdminError {
+    pub fn invalid(message: impl ToString) -> AdminError {
         AdminError::new(StatusCode::UNPROCESSABLE_ENTITY, message)
     }
 

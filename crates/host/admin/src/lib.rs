@@ -258,3 +258,12 @@ fn operations() -> Vec<(Role, UtoipaMethodRouter)> {
         (Role::Viewer, routes!(openapi::get_openapi)),
     ]
 }
+
+/// What the tests in `tests/suite/units` need beyond the public items.
+#[doc(hidden)]
+pub mod internals {
+    pub use crate::audit_writer::{AuditEvent, audited};
+    pub use crate::diagnosis::host_findings;
+    pub use crate::error::AdminError;
+    pub use crate::suspensions::parse_target;
+}

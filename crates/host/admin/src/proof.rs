@@ -34,7 +34,7 @@ pub struct LocalAddress(pub Option<SocketAddr>);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Challenge {
     nonce: String,
-    mac: String,
+    pub mac: String,
 }
 
 /// The host's answer to a [`Challenge`].
@@ -42,8 +42,8 @@ pub struct Challenge {
 pub struct Proof {
     /// The address at which the host accepted the connection. It exposes a program that forwards
     /// the challenge from another port.
-    address: Option<SocketAddr>,
-    mac: String,
+    pub address: Option<SocketAddr>,
+    pub mac: String,
 }
 
 impl Challenge {
@@ -67,7 +67,7 @@ impl Challenge {
         are_equal(expected.as_bytes(), self.mac.as_bytes())
     }
 
-    fn answer(&self, token_hash: &ContentId, address: Option<SocketAddr>) -> Proof {
+    pub fn answer(&self, token_hash: &ContentId, address: Option<SocketAddr>) -> Proof {
         let text = address.map(|address| address.to_string());
         let message = format!("proof|{}|{}", text.unwrap_or_default(), self.nonce);
         let mac = mac(token_hash, &message);
@@ -107,32 +107,4 @@ pub(super) async fn prove(
         }
     }
     authenticator.refuse_login(None).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_proof_holds_only_for_its_token_challenge_and_address() {
-        let address = "127.0.0.1:4442".parse().ok();
-        let other_address = "127.0.0.1:4443".parse().ok();
-        let challenge = Challenge::new("token", [1; 32]);
-        let proof = challenge.answer(&ContentId::of(b"token"), address);
-        assert!(challenge.is_met_by(&proof, "token", address));
-        assert!(challenge.is_met_by(&proof, "token", None));
-        assert!(!challenge.is_met_by(&proof, "other", address));
-        assert!(!challenge.is_met_by(&proof, "token", other_address));
-        assert!(!Challenge::new("token", [2; 32]).is_met_by(&proof, "token", address));
-        let moved = Proof {
-            address: other_address,
-            ..proof
-        };
-        assert!(!challenge.is_met_by(&moved, "token", other_address));
-        let reflected = Proof {
-            address: None,
-            mac: challenge.mac.clone(),
-        };
-        assert!(!challenge.is_met_by(&reflected, "token", None));
-    }
 }

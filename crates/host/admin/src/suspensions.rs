@@ -87,7 +87,12 @@ impl SuspendedView {
         Some(SuspendedView::new(target, reason, decision.by, decision.at))
     }
 
-    fn new(target: SuspensionTarget, reason: Option<String>, by: String, at: u64) -> SuspendedView {
+    pub fn new(
+        target: SuspensionTarget,
+        reason: Option<String>,
+        by: String,
+        at: u64,
+    ) -> SuspendedView {
         let (kind, id) = match target {
             SuspensionTarget::Account(did) => (SuspendedKind::Account, did.to_string()),
             SuspensionTarget::Subscription(key) => (
@@ -423,7 +428,7 @@ pub(super) fn parse_line(text: &str, noun: &str) -> Result<String, AdminError> {
     Ok(text.to_owned())
 }
 
-fn parse_target(text: &str) -> Result<SuspensionTarget, AdminError> {
+pub fn parse_target(text: &str) -> Result<SuspensionTarget, AdminError> {
     if let Ok(address) = text.parse::<IpAddr>() {
         return Ok(SuspensionTarget::Address(AddressKey::of(address).address()));
     }
@@ -439,28 +444,4 @@ fn parse_target(text: &str) -> Result<SuspensionTarget, AdminError> {
             "expected an account DID, `subscription:DID`, a space id or an IP address",
         )
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_format_of_an_id_determines_its_kind() {
-        let did = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
-        let space = ContentId::of(b"a space").to_string();
-        for (text, kind, id) in [
-            (did, SuspendedKind::Account, did),
-            (&space, SuspendedKind::Space, &space),
-            ("192.0.2.1", SuspendedKind::Address, "192.0.2.1"),
-            ("::ffff:192.0.2.1", SuspendedKind::Address, "192.0.2.1"),
-            ("2001:db8::1:2:3:4", SuspendedKind::Address, "2001:db8::"),
-        ] {
-            let view = SuspendedView::new(parse_target(text).unwrap(), None, String::new(), 0);
-            assert_eq!((view.kind, view.id.as_str()), (kind, id), "{text}");
-        }
-        for text in ["", "192.0.2.1/24", "localhost", "did:key:z6Mk", "space:"] {
-            assert!(parse_target(text).is_err(), "{text}");
-        }
-    }
 }

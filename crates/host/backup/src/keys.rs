@@ -171,7 +171,7 @@ pub(crate) fn checkpoint(slot: u64) -> String {
 }
 
 /// The id under which the bucket's health check writes its test objects. No space can have it.
-pub(crate) fn probe_space() -> ContentId {
+pub fn probe_space() -> ContentId {
     ContentId::of(b"probe")
 }
 

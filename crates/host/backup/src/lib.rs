@@ -78,3 +78,14 @@ pub use segments::{
     flush_space, parse_segment, unrecorded_segments,
 };
 pub use strays::{NameSample, StrayScope, Strays};
+
+/// What the tests in `tests/suite/units` need beyond the public items.
+#[doc(hidden)]
+pub mod internals {
+    pub use crate::archive::EntryPath;
+    pub use crate::keys::probe_space;
+    pub use crate::metadata::read_ahead;
+    pub use crate::scrub::checker::join_check;
+    pub use crate::segments::compact::{MERGE_THRESHOLD, select_for_rewrite, split_into_steps};
+    pub use crate::strays::{Class, classify};
+}

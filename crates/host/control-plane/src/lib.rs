@@ -47,3 +47,11 @@ pub mod pages;
 pub mod providers;
 pub mod settings;
 pub mod wording;
+
+/// What the tests in `tests/suite/units` need beyond the public items.
+#[doc(hidden)]
+pub mod internals {
+    pub use crate::billing::checkout_note::{MAX_CHARACTERS, join_within_limit};
+    pub use crate::billing::rate_limits::{LocalRateLimit, MAX_KEYS};
+    pub use crate::wording::prices::{GB, PriceList};
+}

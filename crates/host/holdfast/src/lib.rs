@@ -12,3 +12,12 @@ mod cli;
 pub mod commands;
 
 pub use cli::main;
+
+/// What the tests in `tests/suite/units` need beyond the public items.
+#[doc(hidden)]
+pub mod internals {
+    pub use crate::cli::{command, parse};
+    pub use crate::commands::admin::render::Render;
+    pub use crate::commands::doctor::database::{PARTITION_WARNING_BYTES, check_ages, check_size};
+    pub use crate::commands::verify::spaces::{CONCURRENT_SPACES, SpaceVerifier};
+}

@@ -12,7 +12,7 @@ use super::signing::PushKind;
 const MAX_ERRORS: usize = 32;
 
 #[derive(Debug, Default)]
-pub(super) struct Stats {
+pub struct Stats {
     live: WriteStats,
     bulk: WriteStats,
     connections: ConnectionStats,
@@ -20,7 +20,7 @@ pub(super) struct Stats {
 }
 
 impl Stats {
-    pub(super) fn for_kind(&mut self, kind: PushKind) -> &mut WriteStats {
+    pub fn for_kind(&mut self, kind: PushKind) -> &mut WriteStats {
         match kind {
             PushKind::Live => &mut self.live,
             PushKind::Bulk => &mut self.bulk,
@@ -70,12 +70,7 @@ impl Stats {
         }
     }
 
-    pub(super) fn total(
-        &self,
-        elapsed: Duration,
-        sending: Duration,
-        interrupted: bool,
-    ) -> RunReport {
+    pub fn total(&self, elapsed: Duration, sending: Duration, interrupted: bool) -> RunReport {
         let [live, bulk] =
             [&self.live, &self.bulk].map(|stats| stats.is_used().then(|| stats.overall(sending)));
         RunReport {
@@ -92,7 +87,7 @@ impl Stats {
 
 /// Statistics of one [`PushKind`]. Every latency is kept, so percentiles are exact.
 #[derive(Debug, Default)]
-pub(super) struct WriteStats {
+pub struct WriteStats {
     planned: u64,
     total: Counts,
     /// Microseconds from the scheduled time to the acknowledgement, in arrival order.
@@ -115,12 +110,12 @@ struct Counts {
 
 impl WriteStats {
     /// Adds scheduled versions.
-    pub(super) fn plan(&mut self, versions: u64) {
+    pub fn plan(&mut self, versions: u64) {
         self.planned += versions;
     }
 
     /// Records the first send of a message, `lag` after its scheduled time `due`.
-    pub(super) fn sent(&mut self, versions: u64, bytes: u64, due: Duration, lag: Duration) {
+    pub fn sent(&mut self, versions: u64, bytes: u64, due: Duration, lag: Duration) {
         *self.in_flight.entry(due).or_default() += versions;
         self.total.sent += versions;
         self.total.bytes += bytes;
@@ -129,7 +124,7 @@ impl WriteStats {
     }
 
     /// Records an acknowledgement. Both times are relative to the start.
-    pub(super) fn stored(&mut self, due: Duration, at: Duration) {
+    pub fn stored(&mut self, due: Duration, at: Duration) {
         let latency = at.saturating_sub(due).as_micros();
         self.latencies
             .push(u32::try_from(latency).unwrap_or(u32::MAX));
@@ -143,7 +138,7 @@ impl WriteStats {
         }
     }
 
-    fn oldest_unacknowledged(&self) -> Option<Duration> {
+    pub fn oldest_unacknowledged(&self) -> Option<Duration> {
         self.in_flight.keys().next().copied()
     }
 
@@ -153,17 +148,17 @@ impl WriteStats {
     }
 
     /// Versions sent but not acknowledged.
-    pub(super) fn unacknowledged(&self) -> u64 {
+    pub fn unacknowledged(&self) -> u64 {
         self.total.sent - self.total.stored.min(self.total.sent)
     }
 
     /// Versions scheduled but not sent.
-    pub(super) fn unsent(&self) -> u64 {
+    pub fn unsent(&self) -> u64 {
         self.planned.saturating_sub(self.total.sent)
     }
 
     /// Summarizes the `elapsed` time since the previous call.
-    pub(super) fn take_interval(&mut self, elapsed: Duration) -> Summary {
+    pub fn take_interval(&mut self, elapsed: Duration) -> Summary {
         let before = self.reported;
         self.reported = Counts {
             max_send_lag: Duration::ZERO,
@@ -181,7 +176,7 @@ impl WriteStats {
     }
 
     /// Summarizes the whole run, whose sending took `sending`.
-    pub(super) fn overall(&self, sending: Duration) -> Summary {
+    pub fn overall(&self, sending: Duration) -> Summary {
         let storing = self.last_stored.max(sending);
         self.summarize(self.total, self.latencies.clone(), sending, storing)
     }
@@ -213,7 +208,7 @@ impl WriteStats {
 }
 
 /// The nearest-rank percentile.
-fn percentile(sorted: &[u32], percent: usize) -> Option<u32> {
+pub fn percentile(sorted: &[u32], percent: usize) -> Option<u32> {
     let rank = (sorted.len() * percent).div_ceil(100);
     sorted.get(rank.checked_sub(1)?).copied()
 }
@@ -223,77 +218,5 @@ fn rate(count: u64, time: Duration) -> f64 {
         0.0
     } else {
         count as f64 / time.as_secs_f64()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    const SECOND: Duration = Duration::from_secs(1);
-
-    proptest! {
-        #[test]
-        fn percentiles_use_the_nearest_rank(
-            mut values in proptest::collection::vec(0u32..50, 1..300),
-            percent in 1usize..=100,
-        ) {
-            values.sort_unstable();
-            let enough = |value: u32| {
-                let within = values.iter().filter(|other| **other <= value).count();
-                within * 100 >= percent * values.len()
-            };
-            let least = values.iter().copied().find(|value| enough(*value));
-            prop_assert_eq!(percentile(&values, percent), least);
-        }
-    }
-
-    #[test]
-    fn an_empty_sample_has_no_percentile() {
-        assert_eq!(percentile(&[], 50), None);
-    }
-
-    #[test]
-    fn later_acknowledgements_do_not_hide_an_unacknowledged_version() {
-        let mut stats = Stats::default();
-        stats.bulk.sent(2, 100, SECOND, Duration::ZERO);
-        stats.live.sent(2, 100, 2 * SECOND, Duration::ZERO);
-        stats.bulk.stored(SECOND, 3 * SECOND);
-        stats.live.stored(2 * SECOND, 3 * SECOND);
-        assert_eq!(stats.second(3).oldest_unacknowledged, Some(SECOND));
-
-        stats.bulk.stored(SECOND, 4 * SECOND);
-        assert_eq!(stats.second(4).oldest_unacknowledged, Some(2 * SECOND));
-
-        stats.live.stored(2 * SECOND, 5 * SECOND);
-        assert_eq!(stats.second(5).oldest_unacknowledged, None);
-    }
-
-    #[test]
-    fn intervals_report_deltas_and_the_total_reports_everything() {
-        let ms = Duration::from_millis;
-        let mut live = WriteStats::default();
-        live.plan(5);
-        live.sent(1, 100, ms(0), ms(3));
-        live.sent(1, 100, ms(500), ms(1));
-        live.stored(ms(0), ms(40));
-        let first = live.take_interval(SECOND);
-        assert_eq!((first.sent, first.stored, first.bytes), (2, 1, 200));
-        assert_eq!((first.unacknowledged, first.max_ms), (1, Some(40.0)));
-        assert_eq!(first.max_send_lag_ms, 3.0);
-
-        live.sent(1, 100, ms(1_000), ms(2));
-        live.stored(ms(500), ms(1_200));
-        let second = live.take_interval(SECOND);
-        assert_eq!((second.sent, second.stored), (1, 1));
-        assert_eq!(second.p50_ms, Some(700.0), "from the scheduled time");
-        assert_eq!(second.max_send_lag_ms, 2.0);
-
-        let all = live.overall(ms(1_500));
-        assert_eq!((all.sent, all.stored, all.unacknowledged), (3, 2, 1));
-        assert_eq!((all.p50_ms, all.max_ms), (Some(40.0), Some(700.0)));
-        assert_eq!((all.sent_per_second, all.max_send_lag_ms), (2.0, 3.0));
-        assert_eq!(live.unsent(), 2);
     }
 }

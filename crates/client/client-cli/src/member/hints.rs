@@ -42,7 +42,7 @@ pub fn add_hint(error: anyhow::Error) -> anyhow::Error {
 }
 
 /// Formats an error with its remedy.
-pub(super) fn explain(error: &ClientError) -> String {
+pub fn explain(error: &ClientError) -> String {
     with_hint(&error.to_string(), error)
 }
 
@@ -413,29 +413,4 @@ fn call_hint(error: &CallError, subscriber: Option<&Subscriber>) -> Option<Strin
         500.. => format!("The host has a server error: try again {when}"),
         _ => return None,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io::{Error, ErrorKind};
-
-    use super::*;
-
-    #[test]
-    fn only_an_answer_suggests_that_the_host_has_moved() {
-        let lookup = |text| Error::other(format!("failed to lookup address information: {text}"));
-        for (error, is_moved, is_offline) in [
-            (ErrorKind::ConnectionRefused.into(), true, false),
-            (lookup("Name or service not known"), true, false),
-            (lookup("Temporary failure in name resolution"), false, true),
-            (ErrorKind::NetworkUnreachable.into(), false, true),
-            (ErrorKind::TimedOut.into(), false, true),
-            (ErrorKind::ConnectionReset.into(), false, false),
-            (ErrorKind::InvalidData.into(), false, false),
-        ] {
-            let text = explain(&ConnectError::Dial(DialError::Io(error)).into());
-            assert_eq!(text.contains("host move"), is_moved, "{text}");
-            assert_eq!(text.contains("network connection"), is_offline, "{text}");
-        }
-    }
 }

@@ -2,9 +2,9 @@
 
 mod access;
 mod args;
-mod files;
-mod hints;
-mod hosts;
+pub(crate) mod files;
+pub(crate) mod hints;
+pub(crate) mod hosts;
 mod join;
 mod lost_edits;
 mod mirrors;

@@ -18,4 +18,5 @@ mod reductions;
 mod registry;
 mod restore;
 mod support;
+mod units;
 mod verification;

@@ -134,7 +134,7 @@ impl fmt::Display for ExportGaps {
 /// A writer that forwards an account's tar archive to `out`, and keeps a copy of the entry
 /// `host/account.json` so that the export's gaps can be reported.
 pub struct AccountScanner<W> {
-    out: W,
+    pub out: W,
     /// The part of the next entry's header that has arrived.
     header: Vec<u8>,
     /// How many bytes of the current tar entry have yet to arrive, including its padding.
@@ -216,37 +216,5 @@ impl<W: Write> Write for AccountScanner<W> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::archive::ArchiveWriter;
-
-    #[test]
-    fn gaps_are_found_however_the_archive_is_split() {
-        let space = r#"{"damaged_versions":1,"damaged_files":0,"missing_files":2}"#;
-        let mut archive = ArchiveWriter::new(Vec::new(), 0);
-        // A user's file may itself be an account's archive. The scanner must ignore the
-        // `host/account.json` inside such a file.
-        let mut nested = ArchiveWriter::new(Vec::new(), 0);
-        nested.add_account(br#"{"spaces":[]}"#).unwrap();
-        archive
-            .append_entry("file", &nested.finish().unwrap())
-            .unwrap();
-        let account = format!(r#"{{"spaces":[{space},{space}]}}"#);
-        archive.add_account(account.as_bytes()).unwrap();
-        let archive = archive.finish().unwrap();
-        for chunk_bytes in [1, 511, 512, 700, archive.len()] {
-            let mut scanner = AccountScanner::new(Vec::new());
-            assert!(scanner.gaps().is_err());
-            for chunk in archive.chunks(chunk_bytes) {
-                scanner.write_all(chunk).unwrap();
-            }
-            let gaps = scanner.gaps().unwrap();
-            assert_eq!((gaps.damaged_versions, gaps.missing_files), (2, 4));
-            assert_eq!(scanner.out, archive);
-        }
     }
 }

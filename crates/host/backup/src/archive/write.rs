@@ -169,7 +169,7 @@ impl<W: Write> ArchiveWriter<W> {
         }
     }
 
-    pub(super) fn append_entry(&mut self, key: &str, bytes: &[u8]) -> Result<(), ArchiveError> {
+    pub fn append_entry(&mut self, key: &str, bytes: &[u8]) -> Result<(), ArchiveError> {
         let mut header = tar_header(bytes.len() as u64, self.now);
         Ok(self.tar.append_data(&mut header, key, bytes)?)
     }

@@ -73,7 +73,10 @@ impl HostBucket {
 
 /// Buffers up to `capacity` items of `source`. A listing then requests its next page while the
 /// caller still works on the previous one.
-fn read_ahead<T: Send + 'static>(source: BoxStream<'_, T>, capacity: usize) -> BoxStream<'_, T> {
+pub fn read_ahead<T: Send + 'static>(
+    source: BoxStream<'_, T>,
+    capacity: usize,
+) -> BoxStream<'_, T> {
     let mut source = source.fuse();
     let mut buffer = VecDeque::new();
     let buffered = stream::poll_fn(move |context| {
@@ -88,30 +91,4 @@ fn read_ahead<T: Send + 'static>(source: BoxStream<'_, T>, capacity: usize) -> B
         Poll::Ready(buffer.pop_front())
     });
     buffered.boxed()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use tokio::time::{Instant, sleep};
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn the_next_page_of_a_listing_overlaps_the_work_on_the_previous_page() {
-        let pages = stream::iter(0..5).then(async |page| {
-            sleep(Duration::from_secs(5)).await;
-            stream::iter(page * 10..(page + 1) * 10)
-        });
-        let mut listed = read_ahead(pages.flatten().boxed(), 20);
-
-        let start = Instant::now();
-        for number in 0..50 {
-            assert_eq!(listed.next().await, Some(number));
-            sleep(Duration::from_secs(1)).await;
-        }
-        assert_eq!(listed.next().await, None);
-        assert_eq!(start.elapsed().as_secs(), 5 + 50);
-    }
 }

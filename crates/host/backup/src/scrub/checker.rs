@@ -151,22 +151,6 @@ fn check_access(
 
 /// Waits for a check that runs on a blocking thread. A check that panics or is cancelled fails the
 /// scrub, because reporting it as damage would start repairs of intact data.
-pub(super) async fn join_check<T>(check: tokio::task::JoinHandle<T>) -> Result<T, BucketError> {
+pub async fn join_check<T>(check: tokio::task::JoinHandle<T>) -> Result<T, BucketError> {
     check.await.map_err(|_| BucketError::CheckInterrupted)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::assert_matches;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_panic_is_not_reported_as_damage() {
-        let check = tokio::task::spawn_blocking(|| panic!("a bug"));
-        assert_matches!(
-            join_check::<()>(check).await,
-            Err(BucketError::CheckInterrupted)
-        );
-    }
 }

@@ -11,7 +11,7 @@
 //! Only `repair` writes anything. `cursor` decides when a scrub needs another pass.
 
 mod changes;
-mod checker;
+pub(crate) mod checker;
 mod cursor;
 mod files;
 mod findings;

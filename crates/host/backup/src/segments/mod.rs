@@ -4,7 +4,7 @@
 //! operations on single segments.
 
 mod budget;
-mod compact;
+pub(crate) mod compact;
 mod entry;
 mod flush;
 mod flush_policy;

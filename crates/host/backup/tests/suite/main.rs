@@ -22,3 +22,4 @@ mod spaces;
 mod stalls;
 mod subscriptions;
 mod support;
+mod units;

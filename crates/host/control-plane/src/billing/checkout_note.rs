@@ -14,7 +14,7 @@ use crate::http::ApiError;
 use crate::wording::{FormatNumber, PriceList};
 
 /// Stripe refuses a checkout with a longer text.
-const MAX_CHARACTERS: usize = 1_200;
+pub const MAX_CHARACTERS: usize = 1_200;
 
 const NO_BOTS: &str = "This host runs no bots: the payment only keeps the space online.";
 
@@ -84,7 +84,7 @@ impl Cashier {
 }
 
 /// Joins `parts`, and leaves out each one that no longer fits.
-fn join_within_limit(parts: impl Iterator<Item = String>) -> Option<String> {
+pub fn join_within_limit(parts: impl Iterator<Item = String>) -> Option<String> {
     let mut kept = Vec::new();
     let mut length = 0;
     for part in parts {
@@ -137,16 +137,4 @@ fn second_renewal_note(
             )
         }
     }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_part_that_would_make_stripe_refuse_the_checkout_is_left_out() {
-        let parts = ["a".repeat(1_000), "b".repeat(200), "c".repeat(199)];
-        let text = join_within_limit(parts.into_iter()).unwrap();
-        assert!(text.len() == MAX_CHARACTERS && !text.contains('b'));
-    }
 }

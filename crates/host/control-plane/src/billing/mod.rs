@@ -4,14 +4,14 @@
 
 mod backup;
 mod cashier;
-mod checkout_note;
+pub(crate) mod checkout_note;
 mod clock;
 mod imported;
 mod ledger;
 mod notices;
 mod offline;
 mod payments;
-mod rate_limits;
+pub(crate) mod rate_limits;
 mod renewals;
 mod review;
 mod shared_space_limit;

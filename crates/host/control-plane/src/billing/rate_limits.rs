@@ -25,7 +25,7 @@ use crate::wording::FormatNumber;
 
 /// The maximum number of keys in an in-memory rate limiter. This bounds memory, because clients can
 /// create IPv6 addresses freely.
-const MAX_KEYS: usize = 100_000;
+pub const MAX_KEYS: usize = 100_000;
 
 /// The limit on detach requests for subscriptions that do not exist, from all client addresses
 /// together. Each such request writes a database row that protects against its replay.
@@ -322,14 +322,14 @@ fn per_period<K: Eq + Hash>(count: u32, period: Duration) -> Mutex<LocalRateLimi
 }
 
 /// An in-memory request limit per key, on the monotonic clock.
-struct LocalRateLimit<K> {
+pub struct LocalRateLimit<K> {
     limiter: KeyedRateLimiter<K>,
     epoch: Instant,
 }
 
 impl<K: Eq + Hash> LocalRateLimit<K> {
     /// Allows each key `count` requests per `period`.
-    fn new(count: u32, period: Duration, now: Instant) -> LocalRateLimit<K> {
+    pub fn new(count: u32, period: Duration, now: Instant) -> LocalRateLimit<K> {
         LocalRateLimit {
             limiter: KeyedRateLimiter::new(Quota::new(count.into(), millis(period)), MAX_KEYS),
             epoch: now,
@@ -337,7 +337,7 @@ impl<K: Eq + Hash> LocalRateLimit<K> {
     }
 
     /// Counts a request if it is allowed, and otherwise returns the time to wait.
-    fn try_acquire(&mut self, key: K, now: Instant) -> Result<(), Duration> {
+    pub fn try_acquire(&mut self, key: K, now: Instant) -> Result<(), Duration> {
         if let Some(wait) = self.retry_after(&key, now) {
             return Err(wait);
         }
@@ -356,7 +356,7 @@ impl<K: Eq + Hash> LocalRateLimit<K> {
 
     /// Counts a request for `key`, unless `key` is already over its limit. Rejected retries
     /// therefore do not lengthen the wait that `Retry-After` announced.
-    fn record(&mut self, key: K, now: Instant) {
+    pub fn record(&mut self, key: K, now: Instant) {
         if self.retry_after(&key, now).is_none() {
             self.limiter.charge(key, 1, millis(now - self.epoch));
         }
@@ -365,22 +365,4 @@ impl<K: Eq + Hash> LocalRateLimit<K> {
 
 fn millis(duration: Duration) -> Millis {
     duration.as_millis().try_into().unwrap_or(Millis::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_beyond_the_table_size_are_limited_and_retries_add_no_delay() {
-        let now = Instant::now();
-        let minute = Duration::from_secs(60);
-        let mut limit = LocalRateLimit::new(1, minute, now);
-        for key in 0..=MAX_KEYS {
-            assert_eq!(limit.try_acquire(key, now), Ok(()));
-        }
-        limit.record(MAX_KEYS, now);
-        assert_eq!(limit.try_acquire(MAX_KEYS, now), Err(minute));
-        assert_eq!(limit.try_acquire(MAX_KEYS, now + minute), Ok(()));
-    }
 }

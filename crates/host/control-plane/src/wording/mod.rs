@@ -1,7 +1,7 @@
 //! Numbers, names and prices as the pages, the mails and the console write them.
 
 mod format;
-mod prices;
+pub(crate) mod prices;
 mod schedule;
 
 pub use format::{FormatMoney, FormatNumber, approval_code};

@@ -9,7 +9,7 @@ use minca_hosting::subscription::SubscriptionId;
 
 use super::{FormatNumber, describe_announced_rise};
 
-const GB: u64 = 1_000_000_000;
+pub const GB: u64 = 1_000_000_000;
 const DAY_SECONDS: u64 = 86_400;
 const YEAR_SECONDS: u64 = 365 * DAY_SECONDS;
 
@@ -24,7 +24,7 @@ enum Payer {
 }
 
 /// The prices for accounts, or for self-funded spaces.
-pub(crate) struct PriceList {
+pub struct PriceList {
     payer: Payer,
     tariff: Tariff,
     /// The tariff after any announced rise, so that no example promises too much.
@@ -37,7 +37,7 @@ pub(crate) struct PriceList {
 
 impl PriceList {
     /// Returns the prices for accounts, or `None` if the host has no prepaid balances.
-    pub(crate) fn for_accounts(policy: &Policy) -> Option<PriceList> {
+    pub fn for_accounts(policy: &Policy) -> Option<PriceList> {
         policy.pricing.map(|_| PriceList {
             payer: Payer::Account,
             tariff: policy.account_tariff(),
@@ -48,7 +48,7 @@ impl PriceList {
     }
 
     /// Returns the prices for self-funded spaces, or `None` if the host has no prepaid balances.
-    pub(crate) fn for_spaces(policy: &Policy) -> Option<PriceList> {
+    pub fn for_spaces(policy: &Policy) -> Option<PriceList> {
         policy.pricing.map(|_| PriceList {
             payer: Payer::Space,
             tariff: policy.space_tariff(),
@@ -86,7 +86,7 @@ impl PriceList {
 
     /// Returns sentences that say how long a balance of `amount` lasts, for a few sizes in
     /// ascending order. The sizes exceed the free allowance and fit into the quota.
-    pub(crate) fn examples(&self, amount: Money) -> Vec<String> {
+    pub fn examples(&self, amount: Money) -> Vec<String> {
         let quota = self.quota.unwrap_or(u64::MAX);
         let sizes =
             std::iter::successors(Some(GB.min(quota).max(1)), |bytes| bytes.checked_mul(10));
@@ -113,7 +113,7 @@ impl PriceList {
     }
 
     /// Returns the summary and the first example as one paragraph.
-    pub(crate) fn paragraph(&self, amount: Money) -> String {
+    pub fn paragraph(&self, amount: Money) -> String {
         match self.examples(amount).first() {
             Some(example) => format!("{} {example}", self.summary()),
             None => self.summary(),
@@ -149,78 +149,4 @@ pub(crate) fn describe_paid_time(seconds: u64) -> String {
         return "10 years or more".to_owned();
     };
     format!("about {}", ((seconds + length / 2) / length).counted(unit))
-}
-
-#[cfg(test)]
-mod tests {
-    use minca_hosting::policy::{FreeTier, Pricing};
-
-    use super::*;
-
-    const FIVE_DOLLARS: Money = Money::from_cents(500);
-
-    fn priced() -> Policy {
-        let pricing = Pricing {
-            per_gb: Money::from_cents(150),
-            min_payment: FIVE_DOLLARS,
-        };
-        Policy {
-            pricing: Some(pricing),
-            ..Policy::paid()
-        }
-    }
-
-    #[test]
-    fn the_examples_fit_into_the_quota() {
-        let examples = |quota| {
-            let policy = Policy { quota, ..priced() };
-            let prices = PriceList::for_accounts(&policy).unwrap();
-            prices.examples(FIVE_DOLLARS)
-        };
-        assert_eq!(
-            examples(Some(20 * GB)),
-            [
-                "With 1 GB stored, a balance of $5 lasts about 3 months.",
-                "With 10 GB stored, a balance of $5 lasts about 10 days."
-            ]
-        );
-        assert_eq!(
-            examples(Some(GB / 100)),
-            ["With 10 MB stored, a balance of $5 lasts 10 years or more."]
-        );
-    }
-
-    #[test]
-    fn only_accounts_get_the_free_allowance_and_only_spaces_have_a_minimum_size() {
-        let tier = FreeTier {
-            account_bytes: 5 * GB,
-            space_writers: 10,
-            space_bytes: GB,
-            window_days: 30,
-            grace_days: 30,
-            keep_days: 30,
-            idle_days: None,
-        };
-        let policy = Policy {
-            free_tier: Some(tier),
-            quota: Some(GB / 2),
-            ..priced()
-        };
-        let prices = PriceList::for_accounts(&policy).unwrap();
-        let account = prices.paragraph(FIVE_DOLLARS);
-        assert!(
-            account.ends_with(
-                "stores 5 GB for free. With 10 GB stored, a balance of $5 lasts about 20 days."
-            ),
-            "{account}"
-        );
-        let prices = PriceList::for_spaces(&policy).unwrap();
-        let space = prices.paragraph(FIVE_DOLLARS);
-        assert!(
-            space.ends_with(
-                "at least 1 GB. With 500 MB stored, a balance of $5 lasts about 3 months."
-            ),
-            "{space}"
-        );
-    }
 }

@@ -13,6 +13,7 @@ mod records;
 mod restore;
 mod shared_space_limit;
 mod space;
+mod units;
 mod web;
 
 use std::net::SocketAddr;

@@ -9,3 +9,4 @@
 mod changes;
 mod records;
 mod scenario;
+mod units;

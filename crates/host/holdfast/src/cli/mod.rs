@@ -2,8 +2,6 @@
 
 mod dispatch;
 mod manuals;
-#[cfg(test)]
-mod tests;
 
 use std::ffi::OsString;
 use std::fmt::Write;
@@ -62,7 +60,7 @@ pub(crate) struct Cli {
 }
 
 /// Parses a command line. An unknown flag gets the same suggestion as an unknown key in the file.
-pub(crate) fn parse(
+pub fn parse(
     arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
 ) -> Result<ArgMatches, clap::Error> {
     let arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
@@ -90,7 +88,7 @@ pub(crate) fn parse(
 }
 
 /// The command line, in which each command's help shows only the settings that matter to it.
-fn command() -> clap::Command {
+pub fn command() -> clap::Command {
     let command = Cli::command();
     let template = help_template(&command);
     command.help_template(template).mut_subcommands(|command| {

@@ -19,3 +19,4 @@ mod progress;
 mod smoke;
 mod status;
 mod telemetry;
+mod units;

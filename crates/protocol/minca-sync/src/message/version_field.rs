@@ -53,32 +53,3 @@ pub(super) fn skip_plain_string(text: &[u8]) -> Option<&[u8]> {
         .count();
     contents[length..].strip_prefix(b"\"")
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::envelope::{Envelope, write_sync};
-    use crate::frame::Frame;
-    use crate::message::{Message, SYNC_VERSION, write_stored};
-
-    fn parse(message: &[u8]) -> Message {
-        let envelope = Envelope::parse(Frame::Binary(message)).unwrap().unwrap();
-        Message::from_json(envelope.payload).unwrap()
-    }
-
-    #[test]
-    fn a_message_in_an_earlier_version_keeps_its_length_and_meaning() {
-        let [oldest, ..] = Protocol::ALL;
-        let written = write_sync(&"did:key:z", |out| write_stored(out, []));
-        assert_eq!(stated_version(&written), Some(SYNC_VERSION));
-        assert_eq!(in_version(&written, Protocol::LATEST), None);
-        let rewritten = in_version(&written, oldest).unwrap();
-        assert_eq!(stated_version(&rewritten), Some(oldest.number));
-        assert_eq!(parse(&rewritten), parse(&written));
-
-        let longer = br#"{"type":"sync","from":"a","payload":{"v":10,"type":"stored","ids":[]}}"#;
-        let rewritten = in_version(longer, oldest).unwrap();
-        assert_eq!(rewritten.len(), longer.len());
-        assert_eq!(parse(&rewritten), parse(&written));
-    }
-}

@@ -19,3 +19,4 @@ mod shallow;
 mod stored_items;
 mod sums;
 mod vectors;
+mod version_field;

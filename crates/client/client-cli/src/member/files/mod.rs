@@ -1,6 +1,6 @@
 //! `holdfast member file`: uploads and downloads files attached to records.
 
-mod progress;
+pub(crate) mod progress;
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter};
@@ -209,7 +209,7 @@ fn explain_download(error: ClientError) -> anyhow::Error {
 }
 
 /// Describes a failed transfer with the host `node`. A timeout is replaced by its likely cause.
-fn describe_failure(node: &str, error: &ClientError) -> String {
+pub fn describe_failure(node: &str, error: &ClientError) -> String {
     let cause = match error {
         ClientError::Transfer(TransferError::Unreferenced) => {
             "the file's record was deleted or withdrawn: see `holdfast member lost list`".to_owned()
@@ -296,26 +296,5 @@ impl ByteRange {
         }
         let end = self.last.map_or(length, |last| last.saturating_add(1));
         Ok(self.first..end.min(length))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_stalled_upload_does_not_blame_only_the_quota() {
-        let timeout = ClientError::Sync {
-            unacknowledged: 0,
-            source: ConnectionError::TimedOut {
-                elapsed: std::time::Duration::from_secs(60),
-                status: SyncStatus::Level,
-            },
-        };
-        for error in [timeout, ClientError::FilesNotStored] {
-            let text = describe_failure("wss://host.example", &error);
-            assert!(text.contains("may have a fault"), "{text}");
-            assert!(text.contains("quota"), "{text}");
-        }
     }
 }

@@ -10,7 +10,7 @@ use crate::member::output::Output;
 const PROGRESS_LINES: u64 = 10;
 
 /// Reports the progress of one file transfer.
-pub(super) struct FileProgress<'a> {
+pub struct FileProgress<'a> {
     out: Output<'a>,
     task: Progress,
     /// The bytes transferred so far.
@@ -26,7 +26,7 @@ pub(super) struct FileProgress<'a> {
 impl<'a> FileProgress<'a> {
     /// Creates a reporter for a file of `size` bytes. Lines are written to `out` unless `json` is
     /// set.
-    pub(super) fn new(size: u64, json: bool, out: Output<'a>) -> FileProgress<'a> {
+    pub fn new(size: u64, json: bool, out: Output<'a>) -> FileProgress<'a> {
         let lines_printed = (!progress::is_shown() && !json).then_some(0);
         FileProgress {
             out,
@@ -40,7 +40,7 @@ impl<'a> FileProgress<'a> {
 
     /// Records that `chunks` chunks have been transferred on the current connection. A new one
     /// starts at zero.
-    pub(super) fn update(&mut self, chunks: usize) {
+    pub fn update(&mut self, chunks: usize) {
         let added = chunks.saturating_sub(std::mem::replace(&mut self.connection_chunks, chunks));
         if added == 0 {
             return;
@@ -56,28 +56,5 @@ impl<'a> FileProgress<'a> {
             // Ignore write errors for progress lines. Printing the final result reports them.
             let _ = writeln!(self.out, "  {position} of {size}");
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn prints_progress_lines_without_a_terminal() {
-        let render = |json| {
-            let mut out = Vec::new();
-            let mut progress = FileProgress::new(99 * CHUNK_SIZE + 1, json, &mut out);
-            (0..=50).for_each(|chunks| progress.update(chunks));
-            (0..=50).for_each(|chunks| progress.update(chunks));
-            drop(progress);
-            String::from_utf8(out).unwrap()
-        };
-        let lines = render(false);
-        let lines: Vec<&str> = lines.lines().collect();
-        assert_eq!(lines.len(), 10);
-        assert_eq!(lines[4], "  13.1 MB of 26 MB");
-        assert_eq!(lines[9], "  26 MB of 26 MB");
-        assert_eq!(render(true), "");
     }
 }

@@ -1,7 +1,7 @@
 //! `holdfast member host`: manages the account's subscriptions to hosts (08 §4).
 
 mod payment;
-mod status;
+pub(crate) mod status;
 mod subscribe;
 
 use std::time::Duration;

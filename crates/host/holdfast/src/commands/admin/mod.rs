@@ -5,7 +5,7 @@ mod billing;
 mod closing;
 mod cluster;
 mod payers;
-mod render;
+pub(crate) mod render;
 mod support;
 mod transfers;
 

@@ -21,7 +21,7 @@ const FILE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const SIZE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A larger partition is a warning. Postgres limits a partition to 32 TB.
-const PARTITION_WARNING_BYTES: u64 = 24_000_000_000_000;
+pub const PARTITION_WARNING_BYTES: u64 = 24_000_000_000_000;
 
 /// An older snapshot is a warning, by either measure. `HoldfastLongSnapshot` has the same limits.
 const SNAPSHOT_WARNING: Duration = Duration::from_secs(60 * 60);
@@ -113,7 +113,7 @@ pub(super) async fn check_database(config: Arc<Config>) -> Result<(Finding, Opti
 }
 
 /// Appends the database's size to `text`. Warns if a partition has more than `warning_bytes`.
-fn check_size(text: &str, size: &DatabaseSize, warning_bytes: u64) -> Finding {
+pub fn check_size(text: &str, size: &DatabaseSize, warning_bytes: u64) -> Finding {
     let text = format!("{text}; it takes {}", units::describe_size(size.bytes));
     let Some(partition) = &size.largest_partition else {
         return Finding::Ok(text);
@@ -134,7 +134,7 @@ fn check_size(text: &str, size: &DatabaseSize, warning_bytes: u64) -> Finding {
 }
 
 /// Describes the oldest snapshot and transaction id. Warns if one of them is too old.
-fn check_ages(ages: &TransactionAges) -> Finding {
+pub fn check_ages(ages: &TransactionAges) -> Finding {
     let mut text = "no other session holds a snapshot".to_owned();
     let mut is_snapshot_old = false;
     if let Some(snapshot) = &ages.oldest_snapshot {
@@ -231,50 +231,5 @@ impl Storage {
                 "spaces are being erased or deleted; the longest wait for progress is {time}"
             ))
         }))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use store::PartitionSize;
-
-    use super::*;
-
-    #[test]
-    fn a_partition_above_the_threshold_is_named_in_a_warning() {
-        let size = DatabaseSize {
-            bytes: 90_000_000_000_000,
-            largest_partition: Some(PartitionSize {
-                name: "versions_3".to_owned(),
-                bytes: 9_000_000_000_000,
-            }),
-        };
-        let sizes = "it takes 90 TB, and its largest partition, versions_3, takes 9 TB";
-        let by_default = check_size("", &size, PARTITION_WARNING_BYTES);
-        assert!(matches!(by_default, Finding::Ok(text) if text.contains(sizes)));
-        let with_low_threshold = check_size("", &size, 1_000);
-        assert!(matches!(with_low_threshold, Finding::Warn(text) if text.contains(sizes)));
-    }
-
-    #[test]
-    fn an_old_snapshot_or_transaction_id_is_a_warning() {
-        let check = |transactions, seconds: Option<u64>, oldest_id| {
-            let snapshot = store::OldestSnapshot {
-                holder: "process 7 (pg_dump)".to_owned(),
-                transactions,
-                duration: seconds.map(Duration::from_secs),
-            };
-            match check_ages(&TransactionAges {
-                oldest_snapshot: Some(snapshot),
-                oldest_id,
-            }) {
-                Finding::Warn(text) => text,
-                _ => String::new(),
-            }
-        };
-        assert_eq!(check(100_000, Some(3_600), 1_000_000_000), "");
-        assert!(check(100_001, None, 0).contains("pg_dump"));
-        assert!(check(0, Some(3_601), 0).contains("HoldfastLongSnapshot"));
-        assert!(check(0, None, 1_000_000_001).contains("HoldfastTransactionIdsOld"));
     }
 }

@@ -6,7 +6,7 @@
 mod backups;
 mod cluster;
 mod commitments;
-mod database;
+pub(crate) mod database;
 mod host;
 mod services;
 
@@ -35,7 +35,7 @@ use super::output::format_error;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The result of a check that was completed.
-enum Finding {
+pub enum Finding {
     Ok(String),
     Warn(String),
     /// A failure that does not keep the later checks from running.

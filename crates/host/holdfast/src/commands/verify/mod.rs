@@ -3,7 +3,7 @@
 mod records;
 mod repair;
 mod report;
-mod spaces;
+pub(crate) mod spaces;
 
 use std::io::Write;
 use std::time::Duration;

@@ -20,27 +20,27 @@ use units::plural;
 use super::{PAGE_SIZE, PROGRESS_INTERVAL, Report};
 
 /// A small space spends most of its time waiting for the bucket.
-const CONCURRENT_SPACES: usize = 16;
+pub const CONCURRENT_SPACES: usize = 16;
 
 /// Compares spaces with their backups, and adds the results to a report.
-pub(super) struct SpaceVerifier<'a> {
+pub struct SpaceVerifier<'a> {
     store: Arc<Store>,
     is_shared: bool,
     bucket: HostBucket,
     throttle: ScrubThrottle,
     resources: Arc<ScrubResources>,
-    progress: RefCell<Progress<'a>>,
+    pub progress: RefCell<Progress<'a>>,
 }
 
-struct Progress<'a> {
-    report: Report,
+pub struct Progress<'a> {
+    pub report: Report,
     out: &'a mut dyn Write,
     printed_at: Instant,
 }
 
 impl<'a> SpaceVerifier<'a> {
     /// Uses at most `connections` of `store` at once. `is_shared` is whether a host may be running.
-    pub(super) fn new(
+    pub fn new(
         store: &Store,
         connections: u32,
         is_shared: bool,
@@ -64,13 +64,13 @@ impl<'a> SpaceVerifier<'a> {
         }
     }
 
-    pub(super) fn into_report(self) -> Report {
+    pub fn into_report(self) -> Report {
         self.progress.into_inner().report
     }
 
     /// Verifies `spaces`, and reports them in that order. Returns those that the host does not
     /// keep.
-    pub(super) async fn verify_all(&self, spaces: &[ContentId]) -> Result<Vec<ContentId>> {
+    pub async fn verify_all(&self, spaces: &[ContentId]) -> Result<Vec<ContentId>> {
         // Sort afterwards, because an ordered stream would make the other spaces wait for a slow
         // one.
         let checks = stream::iter(spaces.iter().enumerate()).map(|(index, space)| async move {
@@ -172,62 +172,5 @@ impl Progress<'_> {
             // The pipe may be closed.
             let _ = writeln!(self.out, "{text}");
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use object_store::memory::InMemory;
-    use store::NewSpace;
-    use testkit::eventually;
-    use testkit::flaky_bucket::FlakyBucket;
-    use testkit::signer::{key, space};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn spaces_are_verified_concurrently_on_one_connection_and_reported_in_order() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = Store::open_sqlite(folder.path()).await.unwrap();
-        let mut spaces = Vec::new();
-        for number in 1..=20 {
-            let new = NewSpace::from(&space(&[&key(number)], &[]));
-            spaces.push(store.add_space(&new).await.unwrap().space);
-        }
-        let provider = FlakyBucket::without_faults(Arc::new(InMemory::new()));
-        let bucket = HostBucket::new(Arc::new(provider.clone()), "").unwrap();
-        let mut out = Vec::new();
-        let verifier = SpaceVerifier::new(&store, 1, false, bucket, Report::default(), &mut out);
-
-        // No space has a metadata backup. The first space finishes last.
-        provider.block_reads(&format!("{}.json", spaces[0]), 0);
-        let release = async {
-            provider.until_hung().await;
-            eventually!(verifier.progress.borrow().report.spaces == 19);
-            provider.release();
-        };
-        let (unknown, ()) = tokio::join!(verifier.verify_all(&spaces), release);
-        assert_eq!(unknown.unwrap(), []);
-
-        // If every request hangs, each running check makes exactly one.
-        provider.hang_after(0, false);
-        provider.take_counts();
-        let count_requests = async {
-            let mut requests = 0;
-            while requests < CONCURRENT_SPACES as u64 {
-                provider.until_hung().await;
-                requests += provider.take_counts().total();
-            }
-            requests
-        };
-        tokio::select! {
-            _ = verifier.verify_all(&spaces) => panic!("the bucket hangs"),
-            requests = count_requests => assert_eq!(requests, 16),
-        }
-
-        let reported = verifier.into_report().inconsistent_spaces;
-        let reported: Vec<_> = reported.into_iter().map(|view| view.space).collect();
-        let expected: Vec<_> = spaces.iter().map(ContentId::to_string).collect();
-        assert_eq!(reported, expected);
     }
 }

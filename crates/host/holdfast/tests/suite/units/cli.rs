@@ -4,9 +4,9 @@ use std::fmt::Write;
 use std::path::Path;
 
 use clap::{Arg, Command};
+use holdfast::internals::{command, parse};
 
-const GENERATED: &str =
-    "<!-- Generated. To update: UPDATE_REFERENCE=1 cargo test --lib reference -->";
+const GENERATED: &str = "<!-- Generated. To update: UPDATE_REFERENCE=1 cargo test reference -->";
 
 const SETTINGS_INTRODUCTION: &str = "\
 A setting can be given in three places. A flag overrides a variable, which overrides the file.
@@ -31,7 +31,7 @@ A setting can be given in three places. A flag overrides a variable, which overr
 ";
 
 fn build_command(width: usize) -> Command {
-    let mut command = super::command().term_width(width);
+    let mut command = command().term_width(width);
     command.build();
     command
 }
@@ -175,7 +175,7 @@ fn other_commands_accept_the_settings_without_listing_them() {
         );
     }
     let flags = ["holdfast", "carry", "list", "--lease-ttl=20s"];
-    super::command().try_get_matches_from(flags).unwrap();
+    command().try_get_matches_from(flags).unwrap();
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn a_misspelled_flag_gets_a_suggestion() {
             ("--limits-ping-seconds=5", "'--limits-ping-interval'"),
             ("--store-uri=x", "'--store-url'"),
         ] {
-            let error = super::parse(["holdfast", command, wrong]).unwrap_err();
+            let error = parse(["holdfast", command, wrong]).unwrap_err();
             assert!(error.to_string().contains(right), "{error}");
         }
     }
@@ -199,8 +199,8 @@ fn a_misspelled_flag_gets_a_suggestion() {
 
 #[test]
 fn the_main_help_lists_every_command_once() {
-    let help = super::command().render_help().to_string();
-    for command in super::command().get_subcommands() {
+    let help = command().render_help().to_string();
+    for command in command().get_subcommands() {
         let line = format!("\n  {} ", command.get_name());
         assert_eq!(help.matches(&line).count(), 1, "{line}: {help}");
     }
