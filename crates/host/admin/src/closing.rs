@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use axum::extract::Query;
 use axum::{Extension, Json};
+use billing::closing::Closing;
 use control_plane::wording::{FormatNumber, describe_closing_for_staff};
-use minca_hosting::closing::Closing;
 use serde::{Deserialize, Serialize};
 use store::{DecisionKey, Purpose};
 use utoipa::{IntoParams, ToSchema};

@@ -3,11 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use billing::customer::MAX_FREE_KEYS;
+use billing::standing::Standing;
+use billing::subscription::{Subscription, applicant_key};
 use control_plane::wording::FormatNumber;
-use minca_hosting::lifecycle::applicant_key;
-use minca_hosting::pool::MAX_FREE_MEMBERS;
-use minca_hosting::standing::Standing;
-use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 use store::{DecisionKey, SpaceCondition, SpaceReferences, SuspensionTarget};
@@ -183,7 +182,7 @@ impl Admin {
         let others: Vec<String> = members
             .iter()
             .filter(|member| member.id != subscription.id)
-            .take(MAX_FREE_MEMBERS)
+            .take(MAX_FREE_KEYS)
             .map(|member| member.id.to_string())
             .collect();
         let text = format!(

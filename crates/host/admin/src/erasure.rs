@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use axum::extract::Path;
 use axum::{Extension, Json};
+use billing::subscription::Reference;
 use control_plane::wording::{FormatMoney, FormatNumber};
-use minca_hosting::references::Reference;
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
 use store::{

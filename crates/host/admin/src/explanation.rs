@@ -1,7 +1,7 @@
 //! Reads what the `explain` crate needs about a space from the database. The host may be running.
 
+use billing::policy::Policy;
 use explain::{Explainer, FileFacts, Overview, SpaceFiles, StallReport};
-use minca_hosting::policy::Policy;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::{self, Value};

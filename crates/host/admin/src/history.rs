@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 
 use backup::Recipient;
+use billing::subscription::Subscription;
 use control_plane::wording::FormatNumber;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use axum::extract::Path;
 use axum::{Extension, Json};
+use billing::policy::Policy;
+use billing::subscription::Reference;
 use control_plane::wording::FormatNumber;
-use minca_hosting::policy::Policy;
-use minca_hosting::references::Reference;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};

@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use axum::extract::Query;
 use axum::{Extension, Json};
-use minca_hosting::billing::{LedgerState, Money};
-use minca_hosting::standing::ServiceState;
-use minca_hosting::subscription::{State, Subscription, SubscriptionId};
+use billing::ledger::LedgerState;
+use billing::standing::ServiceState;
+use billing::subscription::Subscription;
+use minca_hosting::billing::Money;
+use minca_hosting::subscription::{State, SubscriptionId};
 use serde::Deserialize;
 use store::{DecisionContent, SubscriptionMatch, SubscriptionSearch, SuspensionTarget};
 use utoipa::IntoParams;
@@ -198,10 +200,10 @@ impl Admin {
         limit: usize,
         now: u64,
     ) -> Result<Vec<Candidate>, AdminError> {
-        let closes_at = self.service()?.policy().closing.date();
+        let has_ended = self.service()?.policy().schedule().has_ended(now);
         let payment_state = match selection.filter {
             // The indexes know only the ledgers' dates.
-            Filter::State(ServiceState::Lapsed) if closes_at.is_some_and(|at| at < now) => None,
+            Filter::State(ServiceState::Lapsed) if has_ended => None,
             Filter::State(ServiceState::Active) => Some(State::Active),
             Filter::State(ServiceState::Grace) => Some(State::Grace),
             Filter::State(ServiceState::Lapsed) => Some(State::Lapsed),

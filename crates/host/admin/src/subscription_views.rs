@@ -1,15 +1,15 @@
 //! The admin API's representations of a subscription.
 
+use billing::quota::{BlockingLimit, QuotaReport};
+use billing::standing::{ServiceState, Standing};
+use billing::subscription::{Renewal, Subscription};
+use billing::usage::PassState;
 use control_plane::billing::SubscriptionService;
 use control_plane::wording::{FormatMoney, FormatNumber};
 use minca_hosting::allowances::Traffic;
 use minca_hosting::billing::Money;
-use minca_hosting::lifecycle::Renewal;
 use minca_hosting::limits_report::LimitsReport;
-use minca_hosting::quota::{BlockingLimit, PassState, QuotaReport};
-use minca_hosting::standing::{ServiceState, Standing};
 use minca_hosting::status::StatedNotice;
-use minca_hosting::subscription::Subscription;
 use serde::{Deserialize, Serialize};
 use store::{StoreError, Usage};
 use utoipa::ToSchema;

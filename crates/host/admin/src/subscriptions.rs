@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use axum::extract::{Path, Query};
 use axum::{Extension, Json};
+use billing::policy::Policy;
+use billing::subscription::Subscription;
 use control_plane::billing::{CANNOT_CANCEL, Period, ReconcileReport};
 use control_plane::jobs::{Sweep, SweepReport};
-use minca_hosting::policy::Policy;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::json::MAX_SAFE_INTEGER;
 use serde::{Deserialize, Serialize};
 use store::{Purpose, Role, SubscriptionChange, WriteOutcome, limits_report, quota_usage};

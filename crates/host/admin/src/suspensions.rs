@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use axum::extract::{Path, Query};
 use axum::{Extension, Json};
+use billing::subscription::Subscription;
 use limits::AddressKey;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use serde::{Deserialize, Serialize};

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use axum::extract::{Path, Query};
 use axum::{Extension, Json};
+use billing::wallet::TransferId;
 use control_plane::billing::wallet::{ScanProgress, Transfers, WalletError};
 use control_plane::wording::FormatNumber;
 use minca_hosting::subscription::SubscriptionId;
-use minca_hosting::wallet::TransferId;
 use serde::{Deserialize, Serialize};
 use store::{WalletCategory, WalletKey, WalletRecord};
 use utoipa::{IntoParams, ToSchema};

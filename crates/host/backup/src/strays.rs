@@ -6,9 +6,9 @@
 
 use std::sync::LazyLock;
 
+use billing::document::SUBSCRIPTIONS_PREFIX;
 use bucket::{ListedName, Obstacle, possible_keys};
 use futures::TryStreamExt;
-use minca_hosting::document::SUBSCRIPTIONS_PREFIX;
 use minca_record::content_id::ContentId;
 use minca_record::files::FileId;
 use minca_record::hex;

@@ -1,5 +1,6 @@
 //! The public hosting API, payments, mail, the public pages and the leader's subscription jobs. The
-//! operator's API and console are in the `admin` crate, which builds on this crate.
+//! rules are in the `billing` crate, which `billing/driver.rs` drives. The operator's API and console
+//! are in the `admin` crate, which builds on this crate.
 //!
 //! # One payment
 //!

@@ -9,11 +9,11 @@
 
 use axum::http::{HeaderMap, HeaderValue, header};
 use backup::{Recipient, encrypt_document};
+use billing::document::BucketSecret;
+use billing::reader::Reader;
+use billing::reminder::Progress;
 use jobs::Error;
 use minca_hosting::billing::Money;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::reader::Reader;
-use minca_hosting::reminder::Progress;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::base64url;
 use minca_record::content_id::ContentId;

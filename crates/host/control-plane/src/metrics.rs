@@ -1,7 +1,7 @@
 //! Metrics for money and mail.
 
+use billing::ledger::Entry;
 use instrumentation::gauge_value;
-use minca_hosting::billing::Entry;
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec};
 
 use crate::providers::smtp::SmtpError;

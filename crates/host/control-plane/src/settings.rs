@@ -1,6 +1,7 @@
 //! The settings of the hosting API, the pages and the mails.
 
-use minca_hosting::policy::{Policy, SharedPolicy};
+use billing::policy::Policy;
+use billing::shared_policy::SharedPolicy;
 
 /// The host's public description and rate limits.
 #[derive(Clone, Debug)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use minca_hosting::policy::Policy;
+use billing::policy::Policy;
 use minca_hosting::wallet::Receiver;
 use serde::{Deserialize, Serialize};
 use store::{Store, StoreError};

@@ -6,7 +6,7 @@
 
 use std::marker::PhantomData;
 
-use minca_hosting::lifecycle::MAX_CLOCK_SKEW_SECONDS;
+use billing::time::MAX_CLOCK_SKEW_SECONDS;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 

@@ -1,10 +1,10 @@
 //! Storage usage and remaining quota of carry spaces, and payers' use of their limits (08 §17).
 
-use minca_hosting::allowances::Allowances;
+use billing::allowances::Allowances;
+use billing::policy::Policy;
+use billing::quota::{Limits, QuotaReport};
+use billing::subscription::Subscription;
 use minca_hosting::limits_report::{LimitsReport, REFUSAL_SECONDS};
-use minca_hosting::policy::Policy;
-use minca_hosting::quota::{Limits, QuotaReport};
-use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
 
 use crate::Store;
@@ -86,5 +86,5 @@ pub async fn limits_report(
         report.is_full = now.saturating_sub(usage.hits.refused_at) < REFUSAL_SECONDS;
         storage = Some(report);
     }
-    Ok(Some(LimitsReport::new(&allowances, &usage, storage)))
+    Ok(Some(allowances.report(&usage, storage)))
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use minca_hosting::lifecycle::MAX_CLOCK_SKEW_SECONDS;
+use billing::time::MAX_CLOCK_SKEW_SECONDS;
 use tokio::sync::Mutex;
 
 use crate::Store;

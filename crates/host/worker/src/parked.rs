@@ -13,11 +13,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use billing::shared_space_limit::day_of;
 use clock::unix_seconds;
 use futures::future::join_all;
 use jobs::{Error, Job, Runner};
 use link::{ConnectionId, LinkSender, Stamp, ToFront, TrySendError};
-use minca_hosting::shared_space_limit::day_of;
 use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
 use rows::IngestMode;

@@ -6,7 +6,7 @@ use std::fmt;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH, Value};
 use serde::{Deserialize, Serialize};
 
-use crate::allowances::{Allowances, RecentUsage, Scope, Traffic};
+use crate::allowances::{Scope, Traffic};
 
 /// A refusal is reported for this many seconds. Workers renew it while the device waits for room.
 pub const REFUSAL_SECONDS: u64 = 180;
@@ -71,26 +71,6 @@ pub enum LimitWarning {
 }
 
 impl LimitsReport {
-    /// `usage` must have decayed to the present.
-    pub fn new(
-        allowances: &Allowances,
-        usage: &RecentUsage,
-        storage: Option<StorageReport>,
-    ) -> LimitsReport {
-        let allowance = |kind, scope| Allowance {
-            kind,
-            scope,
-            used: usage.used(kind, scope),
-            limit: allowances.limit(kind, scope, usage),
-        };
-        let traffic = Traffic::ALL.map(|kind| Scope::ALL.map(|scope| allowance(kind, scope)));
-        LimitsReport {
-            storage,
-            traffic: traffic.concat(),
-            minimum_rate: allowances.minimum_rate(usage),
-        }
-    }
-
     /// The `allowances` member of a status.
     pub fn to_json(&self) -> Value {
         let text = serde_json::json!(self).to_string();

@@ -4,7 +4,7 @@ use crate::billing::{AmountError, Money};
 use minca_record::json::{self, MAX_MESSAGE_DEPTH, Value};
 use thiserror::Error;
 
-use crate::policy::Policy;
+use crate::policy::Pricing;
 
 /// A way to pay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,9 +95,9 @@ impl PayRequest {
     /// Parses the body of a request.
     ///
     /// # Errors
-    /// Returns [`PayError`] if the body is invalid or `policy` allows no such payment.
-    pub fn parse(body: &[u8], policy: &Policy) -> Result<Self, PayError> {
-        let pricing = policy.pricing.ok_or(PayError::NotOffered)?;
+    /// Returns [`PayError`] if the body is invalid or `pricing` allows no such payment.
+    pub fn parse(body: &[u8], pricing: Option<Pricing>) -> Result<Self, PayError> {
+        let pricing = pricing.ok_or(PayError::NotOffered)?;
         let body = json::from_slice(body, MAX_MESSAGE_DEPTH).ok();
         let body = body.and_then(Value::into_object).ok_or(PayError::Body)?;
         let text = |name| body.get(name).and_then(Value::as_str);

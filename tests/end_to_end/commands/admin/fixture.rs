@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use admin::space_file;
-use minca_hosting::subscription::{Carry, Subscription, SubscriptionId};
+use billing::subscription::Subscription;
+use minca_hosting::subscription::{Carry, SubscriptionId};
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;

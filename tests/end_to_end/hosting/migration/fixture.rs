@@ -5,12 +5,12 @@
 
 use std::path::{Path, PathBuf};
 
+use billing::document::{decode, document_name};
 use minca_client::advanced::folder::entry::Purpose;
 use minca_client::advanced::hosts::HostClient;
 use minca_client::advanced::hosts::account_spaces;
 use minca_client::advanced::hosts::list_hosts;
 use minca_hosting::constants::PASSES;
-use minca_hosting::document::{decode, document_name};
 use minca_hosting::pass::pass_key;
 use minca_hosting::status::Status;
 use minca_hosting::subscription::SubscriptionId;

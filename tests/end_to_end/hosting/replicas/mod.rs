@@ -6,13 +6,14 @@ mod subscriber;
 use std::cell::Cell;
 use std::time::Duration;
 
+use billing::document::{decode, document_name};
+use billing::subscription::Subscription;
 use minca_client::advanced::connection::{Connection, Options};
 use minca_client::advanced::hosts::account_spaces;
 use minca_client::advanced::identity::randomness::random_bytes;
 use minca_client::advanced::replica::Replica;
 use minca_client::{Account, Space, SystemRandomness};
-use minca_hosting::document::{decode, document_name};
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::constitution::Visibility;
 use minca_record::derive::identity_key;
 use minca_record::did::Did;

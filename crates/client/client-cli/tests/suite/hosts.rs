@@ -3,12 +3,12 @@
 use std::assert_matches;
 use std::path::{Path, PathBuf};
 
+use billing::policy::Policy;
 use clock::UnixTime;
 use minca_client::OpenedBody;
 use minca_client::advanced::hosts::close_carry_space;
 use minca_hosting::call::Call;
 use minca_hosting::pass::{pass_body, pass_key};
-use minca_hosting::policy::Policy;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use tempfile::TempDir;

@@ -7,12 +7,11 @@ use askama::Template;
 use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::Response;
+use billing::policy::Policy;
+use billing::standing::ServiceState;
 use control_plane::billing::wallet::ALERT_AMOUNT;
 use control_plane::pages::page;
 use control_plane::wording::{APPROVAL_DELAYED, FormatNumber, describe_schedule_for_staff};
-use minca_hosting::policy::Policy;
-use minca_hosting::standing::ServiceState;
-use minca_hosting::wording::describe_closing;
 use parking_lot::Mutex;
 use store::{BackupLag, Doubt, RecordKey, RecordKind, Shard, Totals};
 use tokio::time::timeout;
@@ -83,8 +82,7 @@ pub(super) async fn show(
     let mut coming_changes = Vec::new();
     if let Some(service) = &admin.service {
         coming_changes = describe_schedule_for_staff(&service.policy());
-        let closes_at = service.policy().closing.date();
-        coming_changes.extend(closes_at.map(|at| describe_closing(at, u64::date)));
+        coming_changes.extend(service.policy().schedule().announcement(u64::date));
         if service.settings().allowlist.is_some() && !admin.is_private_host() {
             coming_changes.push(APPROVAL_DELAYED.to_owned());
         }

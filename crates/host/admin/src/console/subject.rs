@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
+use billing::ledger::Event;
 use control_plane::wording::{FormatMoney, FormatNumber};
-use minca_hosting::billing::{Event, Money};
+use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};

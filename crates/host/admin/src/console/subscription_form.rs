@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use axum::extract::Path;
 use axum::{Extension, Json};
+use billing::ledger::{Event, Posting};
 use control_plane::wording::{FormatMoney, FormatNumber};
-use minca_hosting::billing::{Event, Money, Posting};
+use minca_hosting::billing::Money;
 use minca_hosting::subscription::{Plan, State, SubscriptionId};
 use serde::Deserialize;
 use store::SuspensionTarget;

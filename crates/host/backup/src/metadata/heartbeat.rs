@@ -1,9 +1,9 @@
 //! The heartbeat, which records when the host was last running, so that the length of an outage is
 //! known afterwards (08 §18).
 
+use billing::document::BucketSecret;
 use bytes::Bytes;
 use futures::TryStreamExt;
-use minca_hosting::document::BucketSecret;
 
 use crate::error::BucketError;
 use crate::host_bucket::{HostBucket, ReadOutcome};

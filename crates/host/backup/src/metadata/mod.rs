@@ -10,9 +10,9 @@ mod writers;
 use std::collections::VecDeque;
 use std::task::Poll;
 
+use billing::document::SUBSCRIPTIONS_PREFIX;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
-use minca_hosting::document::SUBSCRIPTIONS_PREFIX;
 use minca_record::content_id::ContentId;
 
 use crate::error::BucketError;

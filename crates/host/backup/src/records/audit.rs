@@ -1,7 +1,7 @@
 //! The entries of the audit log as host records.
 
 use async_trait::async_trait;
-use minca_hosting::document::BucketSecret;
+use billing::document::BucketSecret;
 use store::{AuditEntry, RecordKind, RecordRow, StoreError};
 
 use super::history::TOO_LARGE;

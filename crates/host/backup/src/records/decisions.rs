@@ -1,7 +1,7 @@
 //! The operators' decisions as host records. Withdrawing a decision deletes its record.
 
 use async_trait::async_trait;
-use minca_hosting::document::BucketSecret;
+use billing::document::BucketSecret;
 use minca_record::content_id::ContentId;
 use store::{Decision, RecordKind, RecordRow, StoreError};
 

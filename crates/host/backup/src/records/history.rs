@@ -11,10 +11,10 @@
 
 use std::collections::BTreeSet;
 
+use billing::document::BucketSecret;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, future};
-use minca_hosting::document::BucketSecret;
 use minca_record::hash::sha256;
 use minca_record::hex;
 

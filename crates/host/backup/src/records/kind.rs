@@ -2,7 +2,7 @@
 //! encoding, its database access and its merge rule.
 
 use async_trait::async_trait;
-use minca_hosting::document::BucketSecret;
+use billing::document::BucketSecret;
 use store::{RecordKey, RecordKind, RecordRow, StoreError};
 
 use super::Records;

@@ -4,9 +4,9 @@
 //! are encrypted and authenticated, so someone with access to the bucket cannot forge a payment.
 
 use async_trait::async_trait;
+use billing::document::BucketSecret;
+use billing::ledger::{Entry, LedgerState};
 use futures::TryStreamExt;
-use minca_hosting::billing::{Entry, LedgerState};
-use minca_hosting::document::BucketSecret;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{RecordKey, RecordKind, RecordRow, Store, StoreError};

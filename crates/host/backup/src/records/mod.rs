@@ -59,10 +59,10 @@ mod recovery;
 mod subscriptions;
 mod wallet;
 
+use billing::document::BucketSecret;
+use billing::policy::Policy;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::Policy;
 use store::{RecordKey, RecordKind, Store};
 
 use crate::error::{BackupError, BucketError};

@@ -1,8 +1,8 @@
 //! The paged comparison of all host records with their backups.
 
+use billing::document::BucketSecret;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
-use minca_hosting::document::BucketSecret;
 use serde::{Deserialize, Serialize};
 use store::{RecordKind, StoreError, StoreFuture};
 

@@ -1,7 +1,7 @@
 //! A confirmed reminder address. The database and the bucket hold the same encrypted document.
 
-use minca_hosting::document::BucketSecret;
-use minca_hosting::reminder::{EmailAddress, Progress, Stage};
+use billing::document::BucketSecret;
+use billing::reminder::{EmailAddress, Progress, Stage};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::base64url;
 use minca_record::content_id::ContentId;

@@ -4,10 +4,10 @@
 //! The tombstone does not contain the address.
 
 use async_trait::async_trait;
+use billing::document::BucketSecret;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
-use minca_hosting::document::BucketSecret;
 use minca_record::base64url::is_base64url;
 use minca_record::content_id::ContentId;
 use store::{RecipientRow, RecordKind, RecordRow, StoreError};

@@ -2,13 +2,14 @@
 //! head, is stored at the key that the protocol specifies.
 
 use async_trait::async_trait;
+use billing::document::{self, BucketSecret, SUBSCRIPTIONS_PREFIX, document_name};
+use billing::ledger::LedgerState;
+use billing::subscription::Subscription;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, future};
 use minca_hosting::attach::open_carry;
-use minca_hosting::billing::LedgerState;
-use minca_hosting::document::{self, BucketSecret, SUBSCRIPTIONS_PREFIX, document_name};
 use minca_hosting::pass::pass_key;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use store::{NewSpace, RecordKind, RecordRow, Store, StoreError, SubscriptionChange, WriteOutcome};
 
 use super::history::{Backup, ExistingObject, History, TOO_LARGE, UNREADABLE, random, unescape};

@@ -1,8 +1,8 @@
 //! The invoices, transfers and scan checkpoints of wallet payments as host records.
 
 use async_trait::async_trait;
+use billing::document::BucketSecret;
 use futures::future::BoxFuture;
-use minca_hosting::document::BucketSecret;
 use minca_record::content_id::ContentId;
 use store::{BackupState, RecordKind, RecordRow, StoreError, WalletRecord};
 

@@ -30,9 +30,9 @@ mod unknown;
 
 use std::time::Duration;
 
+use billing::document::BucketSecret;
+use billing::policy::Policy;
 use futures::future::BoxFuture;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::Policy;
 use store::{AcquireOutcome, Holder, Lease, Shard, Store, StoreError, Watermark};
 
 use crate::error::{BackupError, BucketError};

@@ -1,7 +1,7 @@
 //! Merges the bucket's host records into a database that was lost or rolled back (08 §15, step 1).
 
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::Policy;
+use billing::document::BucketSecret;
+use billing::policy::Policy;
 use store::{BACKSTOP_PROGRESS, Milestone, RecordKind, Store};
 
 use crate::error::BackupError;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use billing::document::BucketSecret;
 use futures::{StreamExt, TryStreamExt, stream};
-use minca_hosting::document::BucketSecret;
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, file_refs};
 use minca_record::version::Version;

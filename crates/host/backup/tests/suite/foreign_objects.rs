@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use backup::{FileLocation, HostBucket, StrayScope, Strays};
+use billing::document::BucketSecret;
 use bucket::FolderStore;
 use futures::StreamExt;
-use minca_hosting::document::BucketSecret;
 use minca_record::content_id::ContentId;
 use minca_record::files::FileId;
 use minca_record::hex;

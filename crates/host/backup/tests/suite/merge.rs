@@ -9,8 +9,8 @@ use async_trait::async_trait;
 use backup::{
     HostBucket, Restore, RestoreError, RestorePhase, RestoreProgress, RestoreSummary, SpaceMetadata,
 };
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::Policy;
+use billing::document::BucketSecret;
+use billing::policy::Policy;
 use minca_record::content_id::ContentId;
 use object_store::memory::InMemory;
 use parking_lot::Mutex;

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use backup::{HostBucket, Migration, MigrationReport};
+use billing::document::{BucketSecret, document_name};
+use billing::ledger::LedgerState;
+use billing::policy::Policy;
+use billing::subscription::Subscription;
 use bucket::BucketError;
 use futures::TryStreamExt;
-use minca_hosting::billing::LedgerState;
 use minca_hosting::constants::PASSES;
-use minca_hosting::document::{BucketSecret, document_name};
 use minca_hosting::pass::{pass_body, pass_key};
-use minca_hosting::policy::Policy;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::file_name::encode_file_name;
 use minca_record::json::{Object, Value};
 use minca_record::segment::SEGMENT_FORMAT;
@@ -244,7 +245,7 @@ async fn a_bucket_with_only_a_ledger_is_neither_empty_nor_a_reference_hosts() {
     bucket.put_heartbeat(NOW, &secret(), [0; 12]).await.unwrap();
     assert!(bucket.is_empty().await.unwrap());
     let id = account("other");
-    let entry = minca_hosting::migration::spent_payment("card:1", NOW);
+    let entry = billing::migration::spent_payment("card:1", NOW);
     bucket
         .put_ledger_entry(&id, &entry, &secret())
         .await

@@ -9,11 +9,12 @@ use backup::{
     Comparison, CopyReport, FILE_PART_BYTES, HostBucket, LedgerScope, MigrationReport,
     ReferenceDatabase, ReferenceError, Restore, RestoreError, RestoreProgress, parse_segment,
 };
+use billing::policy::Policy;
+use billing::subscription::Subscription;
 use futures::TryStreamExt;
 use minca_hosting::constants::PASSES;
 use minca_hosting::pass::pass_key;
-use minca_hosting::policy::Policy;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::files::{CHUNK_SIZE, ChunkList};
 use object_store::memory::InMemory;

@@ -9,10 +9,10 @@ use backup::{
     BucketGuard, DatabaseSharing, FileLocation, FolderIdentity, HostBucket, LastRun, OWNER_KEY,
     OwnerRecord, Restore, StorageLocation,
 };
+use billing::document::BucketSecret;
+use billing::policy::Policy;
 use bucket::{BucketError, ReadOutcome};
 use futures::TryStreamExt;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::Policy;
 use minca_record::content_id::ContentId;
 use minca_record::files::FileId;
 use object_store::memory::InMemory;

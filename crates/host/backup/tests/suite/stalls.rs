@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::{BucketGuard, DatabaseSharing, FileLocation, HostBucket, LastRun, StorageLocation};
+use billing::document::{BucketSecret, decode};
 use futures::future::join_all;
-use minca_hosting::document::{BucketSecret, decode};
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::files::ChunkList;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use backup::{Backup, BackupError, HostBucket, Records};
+use billing::document::{BucketSecret, decode};
+use billing::policy::Policy;
+use billing::subscription::Subscription;
 use bucket::FolderStore;
 use futures::TryStreamExt;
-use minca_hosting::document::{BucketSecret, decode};
-use minca_hosting::policy::Policy;
-use minca_hosting::subscription::Subscription;
 use minca_record::base64url;
 use minca_record::file_name::encode_file_name;
 use object_store::ObjectStoreExt;

@@ -14,11 +14,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use backup::HostBucket;
+use billing::document::BucketSecret;
+use billing::policy::Policy;
 use bucket::FolderStore;
 use control_plane::billing::SubscriptionService;
 use minca_hosting::billing::Money;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::{FreeTier, Policy, Pricing};
+use minca_hosting::policy::{FreeTier, Pricing};
 use sqlx::{Connection, PgConnection};
 use store::Store;
 use store::postgres::{PostgresOptions, migrate};

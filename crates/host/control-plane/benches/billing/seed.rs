@@ -1,7 +1,8 @@
 //! Fills a Postgres database with subscriptions, in the state that a billing round leaves them in.
 
-use minca_hosting::billing::{Event, LedgerState, Money, Posting};
-use minca_hosting::policy::Policy;
+use billing::ledger::{Event, LedgerState, Posting};
+use billing::policy::Policy;
+use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use sqlx::{AssertSqlSafe, PgConnection};

@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::http::StatusCode;
+use billing::attach::{AttachContext, Attachment, attach};
+use billing::customer::Customer;
+use billing::offline::Settlement;
+use billing::subscription::{Lifecycle, Pool, Subscription, applicant_key};
 use limits::AddressKey;
-use minca_hosting::attach::{AttachContext, AttachError, Attachment, attach, proven_attachment};
+use minca_hosting::attach::{AttachError, proven_attachment};
 use minca_hosting::call::Call;
-use minca_hosting::lifecycle::{Lifecycle, applicant_key};
-use minca_hosting::pool::{MAX_FREE_MEMBERS, Pool};
 use minca_hosting::replay::{ReplayAction, ReplayLookup};
 use minca_hosting::request::SignedRequest;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -20,7 +22,7 @@ use store::{
 };
 
 use super::Handler;
-use crate::billing::{MAX_ATTEMPTS, Settlement};
+use crate::billing::MAX_ATTEMPTS;
 use crate::http::ApiError;
 use crate::wording::approval_code;
 
@@ -207,11 +209,8 @@ impl Handler {
         let Some(space) = space else {
             return Ok(None);
         };
-        let mut others = self.service.store.subscriptions_for(&space).await?;
-        let has_room =
-            others.len() < MAX_FREE_MEMBERS || others.iter().any(|member| member.id == *id);
-        others.retain(|other| other.id != *id && other.is_served());
-        Ok(Pool::of(&others, &self.service.policy(), now).filter(|_| has_room))
+        let keys = self.service.store.subscriptions_for(&space).await?;
+        Ok(Customer::new(&keys, now).dates_for_joining(*id, &self.service.policy()))
     }
 
     /// Charges for the time offline of every space that attaching `space` brings back online.
@@ -226,12 +225,12 @@ impl Handler {
         space: &ContentId,
         now: u64,
     ) -> Result<bool, ApiError> {
-        let offline = self.service.offline();
-        match Box::pin(offline.settle_service(subscription, Some(space), now)).await? {
+        let ledgers = self.service.ledgers();
+        match Box::pin(ledgers.settle_attachment(subscription, space, now)).await? {
             Settlement::InsufficientBalance => {
                 Err(self.payment_required(subscription, Some(space), now).await)
             }
-            settlement => Ok(settlement == Settlement::Settled),
+            settlement => Ok(matches!(settlement, Settlement::Settled)),
         }
     }
 
@@ -251,7 +250,7 @@ impl Handler {
             return self.cashier.closed(&subscription.id);
         }
 
-        let quote = Box::pin(self.service.offline().quote(subscription, attaching, now)).await;
+        let quote = Box::pin(self.service.ledgers().quote(subscription, attaching, now)).await;
         let mut message = match quote.ok().and_then(|quote| quote.amount_due) {
             Some(amount) => format!(
                 "the subscription is not paid: pay at least ${amount}, which includes any debt and the \

@@ -10,7 +10,7 @@ use limits::AddressKey;
 use minca_hosting::call::{Call, RouteError};
 use minca_hosting::description::{Description, FundOffer};
 use minca_hosting::payment::PayRequest;
-use minca_hosting::policy::{Policy, Pricing};
+use minca_hosting::policy::Pricing;
 use minca_hosting::request::{self, RequestAuthError};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::signing::SigningKey;
@@ -202,11 +202,12 @@ impl Handler {
         {
             return Err(self.cashier.not_offered(&id));
         }
-        let mut policy = Policy::clone(&self.service.policy());
-        if let Some(payer) = self.service.store.subscription(&id).await? {
-            policy.pricing = payer.pricing(&policy, (self.service.clock)());
-        }
-        let request = PayRequest::parse(body, &policy)?;
+        let policy = self.service.policy();
+        let pricing = match self.service.store.subscription(&id).await? {
+            Some(payer) => payer.pricing(&policy, (self.service.clock)()),
+            None => policy.pricing,
+        };
+        let request = PayRequest::parse(body, pricing)?;
         let step = self.cashier.start_payment(id, request, Source::App, client);
         Ok(match step.await? {
             NextStep::Checkout(url) => json!({ "checkout": url }).to_string(),

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::extract::Request;
 use axum::http::StatusCode;
+use billing::self_funded::{AcceptedPass, SubmitPassContext, SubmitPassError, accept_pass};
+use billing::subscription::Subscription;
 use limits::AddressKey;
 use minca_hosting::call::SpaceCall;
 use minca_hosting::constants::SPACES_PATH;
-use minca_hosting::self_funded::{AcceptedPass, SubmitPassContext, SubmitPassError, accept_pass};
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{NewSpace, SubscriptionChange, SuspensionTarget, WriteOutcome};
 

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use billing::customer::Customer;
+use billing::subscription::Subscription;
 use minca_hosting::status::{Fund, QuotaNotice, Status};
-use minca_hosting::subscription::{State, Subscription, SubscriptionId};
+use minca_hosting::subscription::{State, SubscriptionId};
 use store::{Purpose, StoreError, SuspensionTarget, limits_report, quota_usage};
 
 use super::Handler;
@@ -27,16 +29,17 @@ impl Handler {
 
         let host = self.key.did();
         let bytes = report.as_ref().map_or(0, |report| report.bytes);
-        let mut status = Status::new(id, found.as_ref(), report.as_ref(), policy, host, now);
+        let stored;
+        let mut keys = Vec::new();
+        if let Some(found) = &found {
+            stored = service.ledgers().stored_keys(found).await?;
+            keys = Customer::of(found, &stored, now).sharing_with(found);
+        }
+        let mut status = billing::status::build(id, &keys, report.as_ref(), policy, host, now);
         if matches!(status.state, State::None | State::Lapsed) {
             self.service.ensure_verified().await?;
         }
         status.at = (service.clock)();
-        if let Some(found) = &found {
-            for member in service.ledgers().other_members(found).await? {
-                status.add_member(&member, now);
-            }
-        }
 
         status.taken_down = match id {
             SubscriptionId::Space(space) => {
@@ -59,11 +62,8 @@ impl Handler {
             // The host remembers a paying account's notice about exceeding the free quota, in case
             // the account stops paying. The status shows that notice only while a quota applies to
             // the account.
-            status.full = status.quota.and(usage).and_then(|usage| usage.notice);
-            status.full.take_if(|_| status.closes_at.is_some());
-            if let Some(notice) = &mut status.full {
-                notice.until = notice.until.max(policy.spares_until());
-            }
+            let notice = status.quota.and(usage).and_then(|usage| usage.notice);
+            status.full = notice.and_then(|notice| policy.schedule().stated_quota_notice(notice));
         } else if let Some(carry) = found.as_ref().and_then(|found| found.carry.as_ref()) {
             let is_full = report.is_some_and(|report| report.are_files_paused);
             let since = store
@@ -157,7 +157,7 @@ impl Handler {
         let id = status.subscription;
         let is_account = matches!(id, SubscriptionId::Account(_));
         if let Some(subscription) = subscription {
-            status.quote = service.offline().quote(subscription, None, now).await?;
+            status.quote = service.ledgers().quote(subscription, None, now).await?;
             if let Some((_, spaces)) = &mut status.quote.offer {
                 spaces.truncate(MAX_SPACES_PER_NOTICE);
             }

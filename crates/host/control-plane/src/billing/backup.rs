@@ -2,11 +2,13 @@
 //! for the leader's backup job (08 §14.2).
 
 use backup::{HostBucket, Records};
+use billing::document::BucketSecret;
+use billing::policy::Policy;
+use billing::shared_policy::SharedPolicy;
+use billing::subscription::Subscription;
 use futures::future::join_all;
 use jobs::Error;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::{Policy, SharedPolicy};
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{Control, DecisionKey, RecordKey, RecordKind, Store, StoreError, Topic};
 use tokio::time::timeout;

@@ -4,13 +4,16 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use billing::ledger::{Event, State};
+use billing::subscription::Subscription;
+use billing::wallet::{AmountPool, Invoice, Payee};
+use billing::wording::describe_closure;
 use limits::AddressKey;
-use minca_hosting::billing::{Event, Money, State};
-use minca_hosting::offline::Quote;
+use minca_hosting::billing::Money;
 use minca_hosting::payment::{PayError, PayRequest, PaymentMethod};
-use minca_hosting::subscription::{Subscription, SubscriptionId};
-use minca_hosting::wallet::{AmountPool, Invoice, Payee, WalletRequest};
-use minca_hosting::wording::describe_closure;
+use minca_hosting::status::Quote;
+use minca_hosting::subscription::SubscriptionId;
+use minca_hosting::wallet::WalletRequest;
 use minca_record::did::Did;
 use store::{StoreError, SubscriptionChange, SuspensionTarget};
 
@@ -248,8 +251,8 @@ impl Cashier {
             return Err(self.closed(&id).into());
         }
 
-        let offline = self.service.offline();
-        let mut quote = Box::pin(offline.quote(&payer, None, now)).await?;
+        let ledgers = self.service.ledgers();
+        let mut quote = Box::pin(ledgers.quote(&payer, None, now)).await?;
 
         // A payment for an account must be large enough to settle the account's debt. A payment for
         // a self-funded space need not be, because several members may each pay part of the space's
@@ -258,7 +261,7 @@ impl Cashier {
             let balance = payer.ledger.balance();
             let debt = Money::ZERO - balance.amount(now);
             if (balance.state(now) == State::Lapsed && request.amount <= debt)
-                || !Box::pin(offline.would_resume(&payer, request.amount, now)).await?
+                || !Box::pin(ledgers.would_resume(&payer, request.amount, now)).await?
             {
                 let needed = quote.amount_due.unwrap_or(debt.next_dollar());
                 return Err(PayError::BelowDebt(needed).into());
@@ -279,15 +282,16 @@ impl Cashier {
     /// Fails with 403 if the host is closing down. It asks the database, so that every process
     /// refuses from the command on.
     pub(crate) async fn ensure_not_closing(&self) -> Result<(), ApiError> {
-        let Some(date) = self.service.store.closing().await?.date() else {
-            return Ok(());
-        };
-        let message = format!(
-            "this host is closing down, so it takes neither payments nor new customers: its last \
-             day of service is {}",
-            units::format_long_date(date)
-        );
-        Err(ApiError::new(StatusCode::FORBIDDEN, message))
+        let closing = self.service.store.closing().await?;
+        let policy = self.service.policy();
+        match policy
+            .schedule()
+            .with_closing(closing)
+            .refusal(units::format_long_date)
+        {
+            Some(message) => Err(ApiError::new(StatusCode::FORBIDDEN, message)),
+            None => Ok(()),
+        }
     }
 
     /// Whether sign-ups are closed, and `payer` has neither an earlier deposit nor stored data.
@@ -397,7 +401,7 @@ impl Cashier {
             .collect();
         // Another subscription may retain the payer's offline spaces.
         let service = &self.service;
-        for offline in service.offline().offline_spaces_of(payer, *now).await? {
+        for offline in service.ledgers().offline_spaces_of(payer, *now).await? {
             let retained = service.notices().offline_notice(&offline.space).await?;
             notices.extend(retained.map(|(_, notice)| notice));
         }

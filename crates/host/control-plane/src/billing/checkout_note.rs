@@ -2,12 +2,14 @@
 //! this is where a payer learns whether the payment helps.
 
 use axum::http::StatusCode;
+use billing::customer::Customer;
+use billing::subscription::Subscription;
+use billing::wording::{ADMISSION, HOW_TO_ASK};
 use limits::AddressKey;
 use minca_hosting::billing::Money;
-use minca_hosting::offline::Quote;
 use minca_hosting::payment::PayRequest;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
-use minca_hosting::wording::{ADMISSION, HOW_TO_ASK};
+use minca_hosting::status::Quote;
+use minca_hosting::subscription::SubscriptionId;
 
 use super::Cashier;
 use crate::http::ApiError;
@@ -54,8 +56,9 @@ impl Cashier {
                 (spaces.len() as u64).counted("space")
             )),
             None if request.is_monthly => {
-                let others = self.service.ledgers().other_members(payer).await?;
-                second_renewal_note(payer, &others, request)?
+                let stored = self.service.ledgers().stored_keys(payer).await?;
+                let keys = Customer::of(payer, &stored, now).sharing_with(payer);
+                second_renewal_note(payer, &keys, request)?
             }
             None => None,
         };
@@ -104,12 +107,13 @@ pub fn join_within_limit(parts: impl Iterator<Item = String>) -> Option<String> 
 /// 409 if the account already pays this amount every month.
 fn second_renewal_note(
     subscription: &Subscription,
-    others: &[Subscription],
+    keys: &[&Subscription],
     request: PayRequest,
 ) -> Result<Option<String>, ApiError> {
-    let members = others.iter().chain([subscription]);
-    let mut renewals: Vec<_> = members
-        .flat_map(|member| &member.lifecycle.renewals)
+    let mut renewals: Vec<_> = keys
+        .iter()
+        .rev()
+        .flat_map(|key| &key.lifecycle.renewals)
         .collect();
     renewals.sort_by_key(|renewal| renewal.started_at);
     let confirmed = renewals.iter().rfind(|renewal| renewal.is_confirmed());

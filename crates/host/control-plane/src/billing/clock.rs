@@ -1,8 +1,8 @@
 //! Chooses the current time for balances and for deletion dates, so that one wrong clock harms
 //! neither.
 
-use minca_hosting::policy::SharedPolicy;
-use minca_hosting::retention::Clocks;
+use billing::shared_policy::SharedPolicy;
+use billing::time::Clocks;
 use store::{Milestone, RetentionClock, Store, StoreError, check_clock};
 
 /// The longest gap between two billing heartbeats, in seconds, that is still normal. A longer gap

@@ -4,8 +4,8 @@
 //! The decision follows from the ledger and the provider's dates alone. It is therefore the same for
 //! a webhook and a reconciliation, and after a restore.
 
-use minca_hosting::billing::Posting;
-use minca_hosting::migration::{TERMS_KEY, may_be_imported};
+use billing::ledger::Posting;
+use billing::migration::{TERMS_KEY, may_be_imported};
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 use store::StoreError;

@@ -1,46 +1,25 @@
-//! Posts payments and measured usage to ledgers (08 §18).
+//! Posts payments to ledgers, and saves subscriptions (08 §18).
 
-use std::collections::BTreeSet;
-
-use minca_hosting::actions::Action;
-use minca_hosting::billing::{Entry, Event, Money, Posting, State, Terms};
-use minca_hosting::lifecycle::Lifecycle;
-use minca_hosting::policy::SharedPolicy;
-use minca_hosting::pool::Pool;
-use minca_hosting::quota::Limits;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use billing::ledger::{Entry, Event, Posting};
+use billing::metering::terms_to_record;
+use billing::shared_policy::SharedPolicy;
+use billing::subscription::{Action, Lifecycle, Subscription};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
-use store::{
-    Control, Purpose, RecordKey, Store, StoreError, SubscriptionChange, Topic, Usage, WriteOutcome,
-    quota_usage,
-};
+use store::{Control, RecordKey, Store, StoreError, SubscriptionChange, Topic, WriteOutcome};
 
-use super::{BillingClock, MAX_ATTEMPTS};
+use super::{BillingClock, MAX_ATTEMPTS, Notices};
 use crate::metrics::BillingMetrics;
 use crate::providers::payments::PaymentPurpose;
 
-/// How many seconds to wait before recomputing a subscription's monthly rate, if a decrease of that
-/// rate was postponed because a restore is in progress.
-const RESTORE_RETRY_SECONDS: u64 = 5 * 60;
-
-/// If an account has several subscriptions in service, each is reviewed at this interval, in
-/// seconds, to check which of them pays for the spaces that they have in common.
-const SIBLING_POLL_SECONDS: u64 = 60 * 60;
-
-/// The usage of a subscription's carry space, and the limits that apply to it.
-#[derive(Default)]
-pub(super) struct Measurement {
-    pub(super) usage: Usage,
-    pub(super) limits: Limits,
-}
-
-/// Measures subscriptions, and writes their ledgers and lifecycles.
+/// Reads and writes subscriptions and their ledgers, for the billing model and for payments.
 pub struct Ledgers<'a> {
     pub(super) store: &'a Store,
     pub(super) control: &'a Control,
     pub(super) policy: &'a SharedPolicy,
     pub(super) metrics: Option<&'a BillingMetrics>,
     pub(super) time: BillingClock<'a>,
+    pub(super) notices: Notices<'a>,
 }
 
 impl Ledgers<'_> {
@@ -90,8 +69,9 @@ impl Ledgers<'_> {
 
         let found = self.store.subscription(id).await?;
         let subscription = found.unwrap_or_else(|| Subscription::new(*id, now));
-        let measured = self.measure(&subscription, now).await?;
-        let terms = self.terms_to_record(&subscription, &measured).await?;
+        let terms = self
+            .ask(*id, now, |facts| terms_to_record(facts, &subscription))
+            .await?;
         let entries = self
             .store
             .append_to_ledger(id, terms, postings, now)
@@ -140,226 +120,15 @@ impl Ledgers<'_> {
         Ok(new)
     }
 
-    /// Returns the size and the rate for `measured`. Returns the ledger's present ones instead if
-    /// an incomplete restore may have lowered the measurement.
-    pub(super) async fn terms_to_record(
-        &self,
-        subscription: &Subscription,
-        measured: &Measurement,
-    ) -> Result<Terms, StoreError> {
-        let siblings = self.siblings(subscription).await?;
-        let terms = self.terms(subscription, measured, &siblings).await?;
-        if self.may_be_undercounted(subscription, terms).await? {
-            return Ok(subscription.ledger.terms());
-        }
-        Ok(terms)
-    }
-
-    /// Measures a subscription's spaces at `now`, the [`billing_time`](BillingClock::billing_time).
-    pub(super) async fn measure(
-        &self,
-        subscription: &Subscription,
-        now: u64,
-    ) -> Result<Measurement, StoreError> {
-        let mut usage = Usage::default();
-        let mut attached = Vec::new();
-        if let Some(referrer) = subscription.referrer_id() {
-            attached = self.store.subscriptions_for(&referrer).await?;
-            usage = self.store.usage(&referrer).await?;
-        }
-        let limits = Limits::new(&attached, &self.policy.get(), now);
-        Ok(Measurement { usage, limits })
-    }
-
-    /// Records in the ledger that the subscription is charged for the usage in `measured` from now
-    /// on, and reloads `subscription.ledger`. The update is postponed if the change is small, or if
-    /// the rate would fall during a restore. Returns when to call this again, in seconds since
-    /// 1970, or `None` if no later call needs to be scheduled.
-    pub(super) async fn meter(
-        &self,
-        subscription: &mut Subscription,
-        measured: &Measurement,
-    ) -> Result<Option<u64>, StoreError> {
-        let id = subscription.id;
-        let now = measured.limits.now;
-        if subscription.ledger.balance().state(now) == State::Lapsed {
-            return Ok(None);
-        }
-
-        let siblings = self.siblings(subscription).await?;
-        let terms = self.terms(subscription, measured, &siblings).await?;
-        let poll_at = (!siblings.is_empty()).then_some(now + SIBLING_POLL_SECONDS);
-        let policy = self.policy.get();
-        let ledger = &subscription.ledger;
-        let mut due = ledger.metering_due(terms, now);
-        let mut postings = Vec::new();
-        // The projection needs the size even if only an announced rise makes it cost something.
-        if let Some(rise) = policy.price_changes.announced.filter(|_| due.is_none()) {
-            let rate = |terms: Terms| rise.price.monthly_rate(&id, terms.bytes);
-            let [old, new] = [ledger.terms(), terms].map(rate);
-            due = (old != new).then(|| ledger.change_due(old, new, now));
-            postings.push(ledger.usage_posting(terms, now));
-        }
-        if due != Some(now) {
-            return Ok(due.into_iter().chain(poll_at).min());
-        }
-
-        if self.may_be_undercounted(subscription, terms).await? {
-            return Ok(Some(now + RESTORE_RETRY_SECONDS));
-        }
-
-        // The charges end with the decision to close, however late this review is.
-        let closing_since = policy.closing.since().filter(|_| !ledger.terms().is_paused);
-        let at = closing_since.map_or(now, |since| since.min(now));
-        self.store
-            .append_to_ledger(&id, terms, &postings, at)
-            .await?;
-        subscription.ledger = self.store.ledger_state(&id).await?;
-        for sibling in siblings {
-            self.store.request_review(&sibling.id).await?;
-        }
-        Ok(poll_at)
-    }
-
-    /// Moves the charge for the subscription's carry space to the member of its pool whose turn it
-    /// is, and updates the pool in `subscription` without saving it. During a restore, the pool does
-    /// not end earlier than before, because a member or its payment may still be missing.
-    pub(super) async fn update_pool(
-        &self,
-        subscription: &mut Subscription,
-        now: u64,
-        is_restoring: bool,
-    ) -> Result<(), StoreError> {
-        let mut members = match &subscription.carry {
-            Some(carry) => self.store.subscriptions_for(&carry.space).await?,
-            None => Vec::new(),
-        };
-
-        let mut pool = None;
-        if members.len() > 1 {
-            let measured = self.measure(subscription, now).await?;
-            // The payer comes first, so that no concurrent review sees a pool without a rate.
-            members.sort_by_key(|member| member.payment_order(now));
-            for member in &mut members {
-                self.meter(member, &measured).await?;
-            }
-            subscription.ledger = self.store.ledger_state(&subscription.id).await?;
-            pool = Pool::of(&members, &self.policy.get(), now);
-        }
-
-        let end = |pool: Option<Pool>| pool.map(|pool| pool.lapses_at);
-        if !is_restoring || end(pool) >= end(subscription.lifecycle.pool) {
-            subscription.lifecycle.pool = pool;
-        }
-        for member in members.iter().filter(|_| !is_restoring) {
-            if member.id != subscription.id && member.lifecycle.pool != pool {
-                self.store.request_review(&member.id).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the other members in service of the subscription's pool, if it is in service itself.
-    pub(crate) async fn other_members(
+    /// Returns the keys of the subscription's customer, or none if it is the only one.
+    pub(crate) async fn stored_keys(
         &self,
         subscription: &Subscription,
     ) -> Result<Vec<Subscription>, StoreError> {
-        let is_pooled = subscription.lifecycle.pool.is_some() && subscription.is_served();
-        let Some(carry) = subscription.carry.as_ref().filter(|_| is_pooled) else {
-            return Ok(Vec::new());
-        };
-        let mut members = self.store.subscriptions_for(&carry.space).await?;
-        members.retain(|other| other.id != subscription.id && other.is_served());
-        Ok(members)
-    }
-
-    /// Stops charging the balance of a subscription that no longer exists.
-    pub(super) async fn stop_charges(
-        &self,
-        id: &SubscriptionId,
-        now: u64,
-    ) -> Result<(), StoreError> {
-        let ledger = self.store.ledger_state(id).await?;
-        let mut terms = ledger.terms();
-        if terms.monthly_rate != Money::ZERO && ledger.balance().state(now) != State::Lapsed {
-            terms.bytes = 0;
-            terms.monthly_rate = Money::ZERO;
-            self.store.append_to_ledger(id, terms, &[], now).await?;
+        match (&subscription.carry, subscription.lifecycle.pool) {
+            (Some(carry), Some(_)) => self.store.subscriptions_for(&carry.space).await,
+            _ => Ok(Vec::new()),
         }
-        Ok(())
-    }
-
-    /// Returns the other subscriptions that name the same account and are in service.
-    async fn siblings(&self, subscription: &Subscription) -> Result<Vec<Subscription>, StoreError> {
-        let Some(carry) = &subscription.carry else {
-            return Ok(Vec::new());
-        };
-        let mut siblings = self.store.subscriptions_of(&carry.account).await?;
-        siblings.retain(|other| other.id != subscription.id && other.is_served());
-        Ok(siblings)
-    }
-
-    /// Returns the size and the rate that the subscription is charged for. `siblings` are the
-    /// account's other subscriptions that are in service. If several subscriptions of one account
-    /// host the same space, only the first in [`Subscription::payment_order`] pays for it.
-    async fn terms(
-        &self,
-        subscription: &Subscription,
-        Measurement { usage, limits }: &Measurement,
-        siblings: &[Subscription],
-    ) -> Result<Terms, StoreError> {
-        let now = limits.now;
-        let mut paid_elsewhere = BTreeSet::new();
-        for sibling in siblings {
-            if let Some(carry) = &sibling.carry
-                && sibling.ledger.balance().state(now) != State::Lapsed
-                && sibling.payment_order(now) < subscription.payment_order(now)
-            {
-                let (_, report) =
-                    quota_usage(self.store, &self.policy.get(), &carry.space, now).await?;
-                paid_elsewhere.extend(report.hosted.into_iter().chain([carry.space]));
-            }
-        }
-
-        let mut usage = usage.clone();
-        usage
-            .passed
-            .retain(|passed| !paid_elsewhere.contains(&passed.space));
-        if subscription
-            .referrer_id()
-            .is_some_and(|space| paid_elsewhere.contains(&space))
-        {
-            usage.carry_space_bytes = 0;
-        }
-
-        let mut terms = self
-            .policy
-            .get()
-            .terms(&subscription.id, usage.evaluate(limits, now).bytes);
-        if !self.policy.is_price_known() {
-            terms = subscription.ledger.terms();
-        }
-        terms.is_paused = subscription.lifecycle.is_on_hold()
-            || self.policy.get().closing.date().is_some()
-            || (terms.is_paused && !self.policy.is_closing_known());
-        if !subscription.is_served() {
-            terms.bytes = 0;
-            terms.monthly_rate = Money::ZERO;
-        }
-        Ok(terms)
-    }
-
-    /// Whether the newly `measured` monthly rate is below the rate in the ledger while a restore is
-    /// incomplete. Spaces that are not restored yet may then be the only reason for the lower rate.
-    async fn may_be_undercounted(
-        &self,
-        subscription: &Subscription,
-        measured: Terms,
-    ) -> Result<bool, StoreError> {
-        let purpose = Purpose::ChargeLess(subscription.id);
-        Ok(subscription.is_served()
-            && measured.monthly_rate < subscription.ledger.terms().monthly_rate
-            && self.store.permit(purpose).await?.is_err())
     }
 
     /// Writes `subscription` as its next revision. Returns `false` if the stored subscription has

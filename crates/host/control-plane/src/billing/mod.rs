@@ -6,6 +6,7 @@ mod backup;
 mod cashier;
 pub(crate) mod checkout_note;
 mod clock;
+mod driver;
 mod imported;
 mod ledger;
 mod notices;
@@ -23,10 +24,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::backup::{Backup, HostBucket, RecordPass};
+use billing::document::BucketSecret;
+use billing::policy::Policy;
+use billing::shared_policy::SharedPolicy;
 use limits::AddressKey;
-use minca_hosting::document::BucketSecret;
 use minca_hosting::payment::PaymentMethod;
-use minca_hosting::policy::{Policy, SharedPolicy};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -52,11 +54,9 @@ pub use imported::UncertainPayment;
 pub use ledger::Ledgers;
 pub(crate) use notices::MAX_SPACES_PER_NOTICE;
 pub use notices::Notices;
-pub(crate) use offline::{Forecast, OfflineCharges, Settlement};
 pub use payments::{Payments, Period, ReconcileReport};
 pub(crate) use rate_limits::RateLimits;
 pub use renewals::CANNOT_CANCEL;
-pub(crate) use review::ReviewOutcome;
 pub use review::Reviewer;
 pub use standing::Standings;
 
@@ -272,14 +272,7 @@ impl SubscriptionService {
             policy: &self.policy,
             metrics: self.metrics.as_ref(),
             time: self.time(),
-        }
-    }
-
-    pub(crate) fn offline(&self) -> OfflineCharges<'_> {
-        OfflineCharges {
-            store: &self.store,
-            policy: &self.policy,
-            ledgers: self.ledgers(),
+            notices: self.notices(),
         }
     }
 
@@ -296,7 +289,7 @@ impl SubscriptionService {
     pub fn standings(&self) -> Standings<'_> {
         Standings {
             notices: self.notices(),
-            offline: self.offline(),
+            ledgers: self.ledgers(),
         }
     }
 
@@ -311,8 +304,6 @@ impl SubscriptionService {
             time: self.time(),
             backups: self.backups(),
             ledgers: self.ledgers(),
-            offline: self.offline(),
-            notices: self.notices(),
         }
     }
 
@@ -324,7 +315,6 @@ impl SubscriptionService {
             provider: self.payments.as_ref(),
             time: self.time(),
             ledgers: self.ledgers(),
-            offline: self.offline(),
             notices: self.notices(),
         }
     }

@@ -3,14 +3,15 @@
 use std::collections::HashSet;
 
 use backup::Recipient;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::SharedPolicy;
-use minca_hosting::quota::PassState;
-use minca_hosting::reminder::Progress;
+use billing::document::BucketSecret;
+use billing::reminder::Progress;
+use billing::shared_policy::SharedPolicy;
+use billing::shared_space_limit::SharedSpaceLimit;
+use billing::subscription::Subscription;
+use billing::usage::PassState;
 use minca_hosting::retention::{Cause, Notice};
-use minca_hosting::shared_space_limit::SharedSpaceLimit;
 use minca_hosting::status::StatedNotice;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use rows::IngestMode;
 use store::{RetainingSubscription, Store, StoreError, Usage};

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use billing::ledger::Event;
+use billing::subscription::{Lifecycle, Subscription};
 use jobs::Error;
-use minca_hosting::billing::Event;
-use minca_hosting::lifecycle::Lifecycle;
 use minca_hosting::retention::Notice;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ use store::{Milestone, Store, StoreError};
 use utoipa::ToSchema;
 
 use super::notices::MAX_RETAINING_PASSES;
-use super::{BillingClock, Ledgers, Notices, OfflineCharges, UncertainPayment};
+use super::{BillingClock, Ledgers, Notices, UncertainPayment};
 use crate::metrics::BillingMetrics;
 use crate::providers::payments::{
     PaymentAttempts, PaymentProvider, Records, UncollectedInvoice, payment_key,
@@ -78,7 +78,6 @@ pub struct Payments<'a> {
     pub(super) provider: Option<&'a (Arc<dyn PaymentProvider>, Did)>,
     pub(super) time: BillingClock<'a>,
     pub(super) ledgers: Ledgers<'a>,
-    pub(super) offline: OfflineCharges<'a>,
     pub(super) notices: Notices<'a>,
 }
 
@@ -245,7 +244,7 @@ impl Payments<'_> {
 
         let mut spaces = BTreeSet::new();
         let mut holders = BTreeMap::new();
-        for offline in self.offline.offline_spaces_of(&payer, now).await? {
+        for offline in self.ledgers.offline_spaces_of(&payer, now).await? {
             spaces.insert(offline.space);
             let retaining = self
                 .store

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use billing::wallet::AmountPool;
 use limits::AddressKey;
 use limits::{KeyedRateLimiter, Millis, Quota};
 use minca_hosting::subscription::SubscriptionId;
-use minca_hosting::wallet::AmountPool;
 use parking_lot::Mutex;
 use store::RateLimit;
 use tokio::time::Instant;

@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 
 use jobs::Error;
 
-use minca_hosting::actions::Action;
-use minca_hosting::lifecycle::{Lifecycle, Renewal};
-use minca_hosting::retention::Clocks;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use billing::customer::Customer;
+use billing::monthly_payments::{Adjustment, CLOCK_MARGIN_SECONDS, adjustments};
+use billing::subscription::{Action, Lifecycle, Renewal, Subscription};
+use billing::time::Clocks;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{AuditedCall, CallOutcome, Milestone, Purpose, RecordKey, StoreError};
 use tokio::time::timeout;
@@ -25,9 +26,6 @@ pub const CANNOT_CANCEL: &str = "this process cannot cancel the monthly payment:
 /// How many of the monthly payments that the provider's list lacks one reconciliation looks up. A
 /// key from another account lacks all of them, and the provider limits reads.
 const MAX_LOOKUPS: usize = 200;
-
-/// How far the provider's clock may differ from the host's.
-const CLOCK_MARGIN_SECONDS: u64 = 24 * 60 * 60;
 
 /// The subscriber's name in the audit log. No operator can take it, because it has two words.
 const SUBSCRIBER_ACTOR: &str = "the subscriber";
@@ -185,79 +183,60 @@ impl Payments<'_> {
         Ok(result.is_ok())
     }
 
-    /// Cancels, pauses or resumes the subscription's monthly payments at the payment provider. A
-    /// monthly payment is cancelled if the subscriber has left, the data is deleted, the host has
-    /// closed, or a newer payment replaces it. One that buys no service for any other reason is only
-    /// paused, because that reason may be a mistake. The host resumes it once the reason is gone.
+    /// Cancels, pauses or resumes monthly payments at the payment provider, after a review of
+    /// `subscription`.
     pub(crate) async fn adjust_renewals(
         &self,
         subscription: &Subscription,
         clocks: Clocks,
     ) -> Result<(), Error> {
-        let id = &subscription.id;
-        let lifecycle = &subscription.lifecycle;
-        let Some((provider, _)) = self.provider else {
+        if self.provider.is_none() || subscription.lifecycle.renewals.is_empty() {
             return Ok(());
-        };
-
-        let policy = self.ledgers.policy;
-        let closing = policy.get().closing;
-        let newest = lifecycle.renewals.iter().rposition(Renewal::is_confirmed);
-        for (position, renewal) in lifecycle.renewals.iter().enumerate() {
-            // For an account, a newer monthly payment replaces an older one. For a self-funded
-            // space it does not, because several people may pay for one space.
-            let is_replaced = matches!(id, SubscriptionId::Account(_)) && Some(position) < newest;
-            let is_own_pause = lifecycle.paused_renewals.contains(&renewal.id);
-            let waits_until = subscription.cancellation_waits_until(renewal, clocks);
-            let must_cancel = subscription.must_cancel(renewal) && waits_until.is_none();
-            let is_paused = subscription.must_pause(renewal)
-                // Nothing is charged while a cancellation waits, even if its review is late.
-                || waits_until.is_some_and(|until| renewal.next_at <= until + CLOCK_MARGIN_SECONDS)
-                || closing.date().is_some()
-                || (is_own_pause && !policy.is_closing_known());
-
-            if is_replaced || must_cancel || closing.has_passed(clocks) {
-                self.cancel_renewal(id, &renewal.id).await?;
-            } else if (is_paused && !renewal.is_paused) || (!is_paused && is_own_pause) {
-                // Record that the host is pausing this monthly payment before asking the provider
-                // to do so. The host resumes only the payments that it has paused itself, so with
-                // the other order a crash in between would leave the payment paused forever.
-                if !is_own_pause {
-                    let add = |lifecycle: &mut Lifecycle| {
-                        lifecycle.paused_renewals.push(renewal.id.clone())
-                    };
-                    self.ledgers.update_lifecycle(id, add).await?;
-                }
-
-                provider.pause_renewal(&renewal.id, is_paused).await?;
-                self.ledgers
-                    .update_lifecycle(id, |lifecycle| {
-                        let renewals = lifecycle.renewals.iter_mut();
-                        renewals
-                            .filter(|stored| stored.id == renewal.id)
-                            .for_each(|stored| stored.is_paused = is_paused);
-                        lifecycle
-                            .paused_renewals
-                            .retain(|paused_id| is_paused || *paused_id != renewal.id);
-                    })
-                    .await?;
-            }
         }
 
-        // The newest one also replaces the older ones of the other members of its pool.
-        if let Some(newest) = newest.map(|position| &lifecycle.renewals[position])
-            && !subscription.must_cancel(newest)
-            && !subscription.must_pause(newest)
-        {
-            for member in self.ledgers.other_members(subscription).await? {
-                for renewal in &member.lifecycle.renewals {
-                    if (renewal.started_at, member.id) < (newest.started_at, *id) {
-                        self.cancel_renewal(&member.id, &renewal.id).await?;
-                    }
+        let stored = self.ledgers.stored_keys(subscription).await?;
+        let keys = Customer::of(subscription, &stored, clocks.now).sharing_with(subscription);
+        let policy = self.ledgers.policy.snapshot();
+        for adjustment in adjustments(&keys, policy.schedule(), clocks) {
+            match adjustment {
+                Adjustment::Cancel(id, renewal) => self.cancel_renewal(&id, renewal).await?,
+                Adjustment::Pause(renewal) => self.set_paused(subscription, renewal, true).await?,
+                Adjustment::Resume(renewal) => {
+                    self.set_paused(subscription, renewal, false).await?
                 }
             }
         }
         Ok(())
+    }
+
+    async fn set_paused(
+        &self,
+        subscription: &Subscription,
+        renewal: &str,
+        is_paused: bool,
+    ) -> Result<(), Error> {
+        let id = &subscription.id;
+        let Some((provider, _)) = self.provider else {
+            return Ok(());
+        };
+
+        // Record that the host is pausing this monthly payment before asking the provider to do so.
+        // The host resumes only the payments that it has paused itself, so with the other order a
+        // crash in between would leave the payment paused forever.
+        if !subscription
+            .lifecycle
+            .paused_renewals
+            .iter()
+            .any(|paused| paused == renewal)
+        {
+            let add =
+                |lifecycle: &mut Lifecycle| lifecycle.paused_renewals.push(renewal.to_owned());
+            self.ledgers.update_lifecycle(id, add).await?;
+        }
+
+        provider.pause_renewal(renewal, is_paused).await?;
+        let record = |lifecycle: &mut Lifecycle| lifecycle.record_pause(renewal, is_paused);
+        Ok(self.ledgers.update_lifecycle(id, record).await?)
     }
 
     /// Cancels a monthly payment.

@@ -1,8 +1,9 @@
 //! Reports the shared-space limit in statuses (08 §17).
 
-use minca_hosting::shared_space_limit::first_day;
+use billing::shared_space_limit::first_day;
+use billing::subscription::Subscription;
 use minca_hosting::status::{SpaceUsage, Status};
-use minca_hosting::subscription::{State, Subscription, SubscriptionId};
+use minca_hosting::subscription::{State, SubscriptionId};
 use minca_record::content_id::ContentId;
 use store::{SharedSpaceStatus, StoreError};
 

@@ -1,28 +1,29 @@
 //! Builds a subscription's [`Standing`].
 
-use minca_hosting::reader::Reader;
-use minca_hosting::standing::Standing;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use billing::reader::Reader;
+use billing::standing::Standing;
+use billing::subscription::Subscription;
+use minca_hosting::subscription::SubscriptionId;
 use store::StoreError;
 
-use super::{Notices, OfflineCharges};
+use super::{Ledgers, Notices};
 use crate::providers::payments::{LedgerIndex, payment_key};
 
 /// Finds the standing of subscriptions. It writes nothing.
 pub struct Standings<'a> {
     pub(super) notices: Notices<'a>,
-    pub(super) offline: OfflineCharges<'a>,
+    pub(super) ledgers: Ledgers<'a>,
 }
 
 impl Standings<'_> {
     /// Returns the standing of `subscription` at `now`, in seconds since 1970.
     pub async fn of(&self, subscription: &Subscription, now: u64) -> Result<Standing, StoreError> {
         let mut standing = self.without_quote(subscription, now).await?;
-        let offline = &self.offline;
+        let ledgers = &self.ledgers;
 
         for debit in subscription.lifecycle.open_debits(now) {
             let key = payment_key(&debit.id);
-            if offline.store.holder_of(&key).await?.is_none() {
+            if ledgers.store.holder_of(&key).await?.is_none() {
                 standing.pending = standing.pending + debit.amount;
             }
         }
@@ -32,11 +33,11 @@ impl Standings<'_> {
         let mut needs_quote =
             !standing.notices.is_empty() || subscription.lifecycle.ending().is_some();
         if matches!(subscription.id, SubscriptionId::Space(_)) && subscription.pass.is_none() {
-            let spaces = offline.offline_spaces_of(subscription, now).await?;
+            let spaces = ledgers.offline_spaces_of(subscription, now).await?;
             needs_quote = !spaces.is_empty();
         }
         if needs_quote {
-            let quote = Box::pin(offline.quote(subscription, None, now)).await?;
+            let quote = Box::pin(ledgers.quote(subscription, None, now)).await?;
             standing.amount_due = quote.amount_due;
         }
 

@@ -1,8 +1,8 @@
 //! The parts of support requests that need the host's secret, the bucket or the payment provider.
 
 use backup::{HostBucket, Recipient};
+use billing::reminder::EmailAddress;
 use jobs::Error;
-use minca_hosting::reminder::EmailAddress;
 use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::Hash;
 use minca_record::content_id::ContentId;

@@ -6,11 +6,11 @@ use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
+use billing::self_funded::SubmitPassError;
 use instrumentation::{Evidence, RouteLabel, Symptom};
 use minca_hosting::attach::AttachError;
 use minca_hosting::call::RouteError;
 use minca_hosting::payment::PayError;
-use minca_hosting::self_funded::SubmitPassError;
 use store::{ControlError, StoreError};
 
 /// An error response. The message is human-readable and reveals no stored data.

@@ -1,7 +1,7 @@
 //! Updates the *commitments*: the price and the admission rule that subscribers can rely on. A
 //! lower price applies after a day, and a higher one 30 days after it is announced.
 
-use minca_hosting::commitments::Commitments;
+use billing::commitments::Commitments;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use store::{AuditedCall, CallOutcome, DecisionContent, Purpose, RecordKind, StoreError, Topic};
@@ -33,7 +33,8 @@ impl SubscriptionService {
         }
 
         // A host that is closing announces nothing, so no rise may use up its notice meanwhile.
-        if store.closing().await?.date().is_some() {
+        let closing = store.closing().await?;
+        if !self.policy().schedule().with_closing(closing).is_selling() {
             return Ok(());
         }
 

@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
+use billing::ledger::{Entry, Event};
 use jobs::Error;
-use minca_hosting::billing::{Entry, Event};
 use store::{Milestone, Topic};
 
 use crate::billing::{MAX_HEARTBEAT_GAP_SECONDS, PAGE_SIZE, SubscriptionService};

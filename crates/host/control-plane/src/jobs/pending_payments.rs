@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use billing::retention::PaymentAttempt;
+use billing::retention::outlasts_payments;
 use jobs::Error;
-use minca_hosting::retention::{Cause, Notice, PaymentAttempt};
+use minca_hosting::retention::{Cause, Notice};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{Store, StoreError, Usage};
 
 use crate::billing::wallet::ScanProgress;
-use crate::billing::{OfflineCharges, Payments, Period, SubscriptionService};
+use crate::billing::{Ledgers, Payments, Period, SubscriptionService};
 
 /// The payments that were under way when a sweep began.
 pub(super) struct PendingPayments {
@@ -35,7 +37,7 @@ pub(super) struct PendingPaymentSearch<'a> {
     store: &'a Store,
     has_provider: bool,
     takes_payments: bool,
-    offline: OfflineCharges<'a>,
+    ledgers: Ledgers<'a>,
     payments: Payments<'a>,
     progress: ScanProgress<'a>,
 }
@@ -46,7 +48,7 @@ impl PendingPaymentSearch<'_> {
             store: &service.store,
             has_provider: service.provider().is_some(),
             takes_payments: service.takes_payments(),
-            offline: service.offline(),
+            ledgers: service.ledgers(),
             payments: service.payments(),
             progress: ScanProgress::new(service),
         }
@@ -84,7 +86,7 @@ impl PendingPaymentSearch<'_> {
             if covers_spaces(value)
                 && let Some(payer) = self.store.subscription(id).await?
             {
-                for offline in self.offline.offline_spaces_of(&payer, now).await? {
+                for offline in self.ledgers.offline_spaces_of(&payer, now).await? {
                     by_space.entry(offline.space).or_default().push(value);
                 }
             }
@@ -109,7 +111,7 @@ impl PendingPayments {
             notice.cause.is_undone_by_payment() || notice.cause == Cause::SharedSpaceLimit;
         let prevented = self
             .payments_ended_at
-            .filter(|at| is_payable && notice.outlasts_payments(*at))
+            .filter(|at| is_payable && outlasts_payments(notice, *at))
             .map(|_| PaymentAttempt::Payment);
         self.attempts
             .about(id, usage, notice)

@@ -11,23 +11,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::{Recipient, SentMail};
+use billing::allowances::LimitHits;
+use billing::document::BucketSecret;
+use billing::reader::{Payments, Reader};
+use billing::reminder::{EmailAddress, LIMIT_HIT_SECONDS, Progress, Reminder, Step};
+use billing::shared_policy::SharedPolicy;
+use billing::subscription::{Action, Subscription};
 use jobs::{Error, Job, Next, Queue, Runner};
-use minca_hosting::actions::Action;
-use minca_hosting::allowances::LimitHits;
-use minca_hosting::document::BucketSecret;
 use minca_hosting::limits_report::LimitWarning;
-use minca_hosting::policy::SharedPolicy;
-use minca_hosting::reader::{Payments, Reader};
-use minca_hosting::reminder::{EmailAddress, LIMIT_HIT_SECONDS, Progress, Reminder, Step};
 use minca_hosting::retention::Cause;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{Purpose, Store, StoreError, Topic, limits_report, quota_usage};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::billing::{
-    BillingClock, Ledgers, OfflineCharges, PAGE_SIZE, RecordBackups, Reviewer, Standings,
-    SubscriptionService,
+    BillingClock, Ledgers, PAGE_SIZE, RecordBackups, Reviewer, Standings, SubscriptionService,
 };
 use crate::links::{mail_query, shareable_query};
 use crate::mail::{Mailer, ReminderContent, kind};
@@ -118,7 +117,6 @@ pub struct Reminders<'a> {
     time: BillingClock<'a>,
     backups: RecordBackups<'a>,
     ledgers: Ledgers<'a>,
-    offline: OfflineCharges<'a>,
     standings: Standings<'a>,
     reviewer: Reviewer<'a>,
 }
@@ -137,7 +135,6 @@ impl Reminders<'_> {
             time: service.time(),
             backups: service.backups(),
             ledgers: service.ledgers(),
-            offline: service.offline(),
             standings: service.standings(),
             reviewer: service.reviewer(),
         }
@@ -378,11 +375,11 @@ impl Reminders<'_> {
                 let mut amount = public.await?.amount_due;
                 if amount.is_none() {
                     // The space may still be online, so quote what it will need once it is offline.
-                    let quote = self.offline.quote_own_payment(space, stated.notice, now);
+                    let quote = self.ledgers.quote_own_payment(space, stated.notice, now);
                     amount = quote.await?;
                 }
                 space_amounts.extend(amount.map(|amount| (*space, amount)));
-                if self.takes_payments && own.is_allowed(&policy) && standing.closes_at.is_none() {
+                if self.takes_payments && own.is_allowed(&policy) && standing.is_selling {
                     space_queries.push((*space, shareable_query(&id, self.secret)?));
                 }
             }
@@ -414,7 +411,7 @@ impl Reminders<'_> {
         let needs_payment = wants_payment && standing.is_payable;
         let has_limited_space = reader.sees_balance()
             && with_cause(Cause::SharedSpaceLimit).next().is_some()
-            && standing.closes_at.is_none();
+            && standing.is_selling;
 
         let mut price_lists = Vec::new();
         // The paragraph about a rise has the prices.
@@ -434,8 +431,8 @@ impl Reminders<'_> {
         }
 
         let query = || mail_query(&subscription.id, (recipient, reader), now, self.secret);
-        let has_renewal = payments.is_some_and(|payments| !payments.renewals().is_empty())
-            && standing.closes_at.is_none();
+        let has_renewal =
+            payments.is_some_and(|payments| !payments.renewals().is_empty()) && standing.is_selling;
 
         Ok(ReminderContent {
             actions: Vec::new(),

@@ -8,9 +8,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use billing::time::Clocks;
 use futures::{StreamExt, stream};
 use jobs::{Job, Next, Queue, Runner};
-use minca_hosting::retention::Clocks;
 use store::{DueReview, StoreError};
 
 use super::{DeferredError, is_fatal};

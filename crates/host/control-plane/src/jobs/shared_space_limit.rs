@@ -1,6 +1,6 @@
 //! Evaluates the shared-space limit for shared spaces (08 §17).
 
-use minca_hosting::shared_space_limit::{day_of, evaluate, first_day};
+use billing::shared_space_limit::{day_of, evaluate, first_day};
 use store::StoreError;
 
 use super::DeferredError;
@@ -20,7 +20,7 @@ impl SubscriptionService {
 
         let store = &self.store;
         let policy = self.policy();
-        let tier = policy.free_tier.filter(|_| policy.closing.date().is_none());
+        let tier = policy.schedule().enforced_free_tier();
         let raised_at = policy.price_changes.limit_raised_at;
         let clock = self.retention.read().await?;
         let now = clock.latest();

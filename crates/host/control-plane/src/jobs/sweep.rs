@@ -7,13 +7,19 @@
 //! notice is still due.
 
 use backup::{DeletionKind, HostBucket, StrayScope, are_names_checked, check_names};
+use billing::customer::Customer;
+use billing::document::BucketSecret;
+use billing::review::Reviewed;
+use billing::shared_policy::SharedPolicy;
+use billing::subscription::Subscription;
+use billing::sweep::{Due, Removal};
+use billing::time::Clocks;
+use billing::usage::PassChange;
 use futures::StreamExt;
 use jobs::Error;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::SharedPolicy;
-use minca_hosting::retention::{Cause, Clocks, Notice};
-use minca_hosting::review::PassChange;
-use minca_hosting::subscription::{State, Subscription, SubscriptionId};
+use minca_hosting::retention::Notice;
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 use store::{
     Control, Deletion, DeletionPermit, Purpose, Store, StoreError, SubscriptionChange, Topic,
@@ -25,8 +31,7 @@ use super::pending_payments::{PendingPaymentSearch, PendingPayments};
 use super::review::BATCH_SIZE;
 use super::{DeferredError, is_fatal};
 use crate::billing::{
-    BillingClock, Ledgers, PAGE_SIZE, Payments, RecordBackups, ReviewOutcome, Reviewer,
-    SubscriptionService,
+    BillingClock, Ledgers, PAGE_SIZE, Payments, RecordBackups, Reviewer, SubscriptionService,
 };
 
 /// The outcome of a sweep.
@@ -278,108 +283,63 @@ impl Sweep<'_> {
             return Ok(());
         }
 
-        let notices = subscription.lifecycle.retention.notices();
-        let due: Vec<_> = notices
-            .filter(|notice| notice.due_at() <= clocks.passed())
-            .collect();
-        let is_releasing = usage
-            .retained()
-            .any(|(_, at)| due.iter().any(|notice| notice.covers(at)));
-
-        // A due notice alone does not justify deleting the subscription's data, because the notice
-        // may only have predicted the end of the service. The service must really have ended,
-        // unless the notice is for an idle account.
-        let ending = subscription.lifecycle.ending();
-        let has_ended = due
-            .iter()
-            .any(|notice| ending.is_some_and(|at| notice.covers(at)));
-        if has_ended
-            && self
-                .waits_for_pool(subscription, usage, pending, clocks)
-                .await?
-        {
+        let due = Due::of(&reviewed, &self.policy.get(), clocks);
+        let Reviewed {
+            subscription,
+            usage,
+            ..
+        } = &mut *reviewed;
+        let keys = match subscription.referrer_id() {
+            Some(referrer) => self.store.subscriptions_for(&referrer).await?,
+            None => Vec::new(),
+        };
+        let customer = Customer::new(&keys, clocks.now);
+        let is_paying = |other: &Subscription| is_paying(other, usage, pending, clocks);
+        if due.has_ended && customer.keeps(subscription, is_paying, clocks) {
             return Ok(());
         }
-        let is_idle = due.iter().any(|notice| notice.cause == Cause::Idle);
-        let is_lapsed = subscription.state(&self.policy.get(), clocks.passed()) == State::Lapsed;
-        let is_expired = reviewed.expires_at.is_some_and(|at| at <= clocks.passed());
 
-        // Keep the row while a monthly payment still runs, so that the host can cancel it later.
         let mut running = Vec::new();
-        if is_expired || is_idle || has_ended {
+        if due.ends_payments() {
             running = self.payments.cancel_all_renewals(subscription).await?;
         }
 
-        if running.is_empty() && (is_expired || is_idle || (has_ended && is_lapsed)) {
-            report.deleted_subscriptions +=
-                u64::from(self.delete(permit, subscription, clocks).await?);
-        } else if has_ended || is_idle {
-            let replaces = Some(subscription.revision);
-            if let Some(carry) = &subscription.carry {
-                // Remember which spaces the account hosted. Other members may keep some of these
-                // spaces on the host. If the account returns, those spaces must not be treated as
-                // spaces that it has never hosted.
-                let lifecycle = &mut subscription.lifecycle;
-                lifecycle.remember_spaces(&carry.account, usage, clocks.now);
+        match due.removal(!running.is_empty()) {
+            None => {}
+            Some(Removal::Subscription) => {
+                let is_deleted = self.delete(permit, subscription, clocks).await?;
+                report.deleted_subscriptions += u64::from(is_deleted);
             }
-
-            subscription.detach();
-            subscription.lifecycle.renewals = running;
-            subscription.lifecycle.deleted_at = clocks.passed();
-            let change = SubscriptionChange {
-                delete_at: clocks.passed(),
-                ..SubscriptionChange::new(subscription, replaces)
-            };
-            let outcome = self.store.write_subscription(&change).await?;
-            report.detached_subscriptions += u64::from(outcome == WriteOutcome::Written);
-        } else if is_releasing {
-            // Save the subscription before releasing its spaces. The save fails if the subscription
-            // has changed since the review, for example because a payment has arrived.
-            subscription.lifecycle.deleted_at = clocks.passed();
-            if !self.ledgers.save_subscription(subscription).await? {
-                return Ok(());
+            Some(Removal::Data) => {
+                let replaces = Some(subscription.revision);
+                subscription.remove_data(usage, clocks);
+                subscription.lifecycle.renewals = running;
+                let change = SubscriptionChange {
+                    delete_at: clocks.passed(),
+                    ..SubscriptionChange::new(subscription, replaces)
+                };
+                let outcome = self.store.write_subscription(&change).await?;
+                report.detached_subscriptions += u64::from(outcome == WriteOutcome::Written);
             }
-            report.released_spaces += self.release_passes(&reviewed, &due, clocks).await?;
+            Some(Removal::Spaces(spaces)) => {
+                // Save the subscription before releasing its spaces. The save fails if it has
+                // changed since the review, for example because a payment has arrived.
+                subscription.lifecycle.deleted_at = clocks.passed();
+                if self.ledgers.save_subscription(subscription).await?
+                    && let Some(referrer) = subscription.referrer_id()
+                {
+                    let release = |space: &ContentId| (*space, PassChange::Release);
+                    let changes: Vec<_> = spaces.iter().map(release).collect();
+                    let delete_at = customer.release_date(*id, clocks);
+                    self.store
+                        .change_passes(&referrer, &changes, delete_at)
+                        .await?;
+                    report.released_spaces += changes.len() as u64;
+                }
+            }
         }
 
         Ok(())
-    }
-
-    /// Whether a payment to another member of the lapsed subscription's pool can still bring both
-    /// back. An app that held the key of a deleted member would then close their carry space.
-    async fn waits_for_pool(
-        &self,
-        subscription: &Subscription,
-        usage: &Usage,
-        pending: &PendingPayments,
-        clocks: Clocks,
-    ) -> Result<bool, StoreError> {
-        let lapse = |member: &Subscription| {
-            let ending = member.lifecycle.ending();
-            ending.filter(|ending| ending.cause == Cause::Lapsed)
-        };
-        let (Some(carry), Some(_)) = (&subscription.carry, lapse(subscription)) else {
-            return Ok(false);
-        };
-
-        let is_kept = |other: &Subscription| {
-            let mut retention = other.lifecycle.retention.clone();
-            let attempt = |notice: &Notice| {
-                let attempt = pending.attempt(&other.id, usage, notice);
-                attempt.max(other.payment_attempt(notice, clocks.now))
-            };
-            let unread_since = |notice: &Notice| pending.unread_since(&other.id, usage, notice);
-            let notice = lapse(other).and_then(|ending| retention.notice_for(ending));
-            notice.is_some_and(|notice| {
-                notice.due_at() > clocks.passed()
-                    || retention.waits_for_chain(unread_since, clocks)
-                    || retention.wait_for_payment(attempt, clocks)
-            })
-        };
-        let members = self.store.subscriptions_for(&carry.space).await?;
-        Ok(members
-            .iter()
-            .any(|other| other.id != subscription.id && is_kept(other)))
     }
 
     /// Deletes a subscription. Returns `false`, without deleting it, if it has changed since it was
@@ -401,40 +361,6 @@ impl Sweep<'_> {
         Ok(is_deleted)
     }
 
-    /// Ends the retention of the spaces that the `due` notices cover, and returns their number.
-    async fn release_passes(
-        &self,
-        reviewed: &ReviewOutcome,
-        due: &[Notice],
-        clocks: Clocks,
-    ) -> Result<u64, StoreError> {
-        let retained = reviewed.usage.retained();
-        let covered =
-            retained.filter(|(_, ending)| due.iter().any(|notice| notice.covers(*ending)));
-        let changes: Vec<_> = covered
-            .map(|(space, _)| (space, PassChange::Release))
-            .collect();
-
-        let subscription = &reviewed.subscription;
-        let Some(referrer) = subscription.referrer_id().filter(|_| !changes.is_empty()) else {
-            return Ok(0);
-        };
-
-        // Another subscription that has the same carry space may have promised a later deletion
-        // date. Keep the spaces until the latest of these dates.
-        let mut others = self.store.subscriptions_for(&referrer).await?;
-        others.retain(|other| other.id != subscription.id);
-        let dates = others
-            .iter()
-            .map(|other| other.lifecycle.retention.kept_until());
-        let delete_at = dates.fold(clocks.passed(), u64::max);
-
-        self.store
-            .change_passes(&referrer, &changes, delete_at)
-            .await?;
-        Ok(changes.len() as u64)
-    }
-
     /// Applies any changed billing settings and runs one batch of due reviews, so that a sweep need
     /// not wait for a billing round. This call removes no review from the queue, so it may safely
     /// run concurrently with a billing round.
@@ -449,4 +375,15 @@ impl Sweep<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether a payment postpones a due deletion of `key`, whose customer has `usage`.
+fn is_paying(key: &Subscription, usage: &Usage, pending: &PendingPayments, clocks: Clocks) -> bool {
+    let attempt = |notice: &Notice| {
+        let attempt = pending.attempt(&key.id, usage, notice);
+        attempt.max(key.payment_attempt(notice, clocks.now))
+    };
+    let unread_since = |notice: &Notice| pending.unread_since(&key.id, usage, notice);
+    let mut retention = key.lifecycle.retention.clone();
+    retention.waits_for_chain(unread_since, clocks) || retention.wait_for_payment(attempt, clocks)
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use billing::document::BucketSecret;
+use billing::reminder::EmailAddress;
+use billing::subscription::Subscription;
 use limits::AddressKey;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::reminder::EmailAddress;
-use minca_hosting::subscription::Subscription;
 use store::{RateLimit, Store, StoreError};
 
 use crate::http::{ApiError, reject_if_throttled};

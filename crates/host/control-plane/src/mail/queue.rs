@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::{Recipient, encrypt_document};
+use billing::document::BucketSecret;
+use billing::reminder::{EmailAddress, Progress};
 use jobs::Error;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::reminder::{EmailAddress, Progress};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};

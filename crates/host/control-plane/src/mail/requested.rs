@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use backup::Recipient;
+use billing::reminder::EmailAddress;
+use billing::subscription::Subscription;
 use limits::AddressKey;
-use minca_hosting::reminder::EmailAddress;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::base64url;
 use tokio::time::{Instant, timeout_at};
 

@@ -5,10 +5,12 @@ use askama::Template;
 use axum::extract::Query;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
+use billing::ledger::Event;
+use billing::reader::Reader;
+use billing::subscription::Subscription;
 use limits::AddressKey;
-use minca_hosting::billing::{Event, Money};
-use minca_hosting::reader::Reader;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::billing::Money;
+use minca_hosting::subscription::SubscriptionId;
 
 use super::Pages;
 use super::page;

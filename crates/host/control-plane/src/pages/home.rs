@@ -15,9 +15,9 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::map_response;
 use axum::response::Response;
 use axum::routing::any;
+use billing::policy::Policy;
+use billing::shared_policy::SharedPolicy;
 use instrumentation::RouteLabel;
-use minca_hosting::policy::{Policy, SharedPolicy};
-use minca_hosting::wording::describe_closing;
 
 use super::{assets, page};
 use crate::http::detect_remote_request;
@@ -89,10 +89,7 @@ async fn home(State(site): State<Arc<Site>>, request: Request) -> Response {
             policy,
             example: example(policy),
             rise: describe_announced_rise(policy),
-            closing: policy
-                .closing
-                .date()
-                .map(|at| describe_closing(at, u64::long_date)),
+            closing: policy.schedule().announcement(u64::long_date),
             price_text: site.settings.price_text(&site.in_force, &site.policy),
         };
         page(StatusCode::OK, &home)

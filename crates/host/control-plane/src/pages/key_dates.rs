@@ -1,7 +1,7 @@
 //! The dates with which a page begins.
 
+use billing::standing::Standing;
 use minca_hosting::retention::Cause;
-use minca_hosting::standing::Standing;
 
 use crate::wording::FormatNumber;
 

@@ -4,9 +4,10 @@
 //! has refused access to a space passes that space's id instead. A space id works only while a
 //! lapsed subscription retains the space. That must be a member's subscription, or the space's own.
 
+use billing::subscription::Subscription;
+use billing::wording::{SUSPENSION, describe_deletion};
 use minca_hosting::retention::Cause;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
-use minca_hosting::wording::{SUSPENSION, describe_deletion};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{StoreError, SuspensionTarget};
 

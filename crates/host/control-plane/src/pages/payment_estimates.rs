@@ -1,13 +1,14 @@
 //! Estimates for the payment page of how long an amount lasts. They reveal a subscription's balance
 //! and size.
 
+use billing::offline::Forecast;
+use billing::standing::Standing;
+use billing::subscription::Subscription;
 use minca_hosting::billing::Money;
-use minca_hosting::offline::Quote;
-use minca_hosting::standing::Standing;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::status::Quote;
+use minca_hosting::subscription::SubscriptionId;
 
 use super::Pages;
-use crate::billing::Forecast;
 use crate::http::ApiError;
 use crate::links::{PAY_PATH, shareable_query};
 use crate::wording::{FormatMoney, FormatNumber, describe_paid_time};
@@ -37,14 +38,14 @@ impl Pages {
         now: u64,
     ) -> Result<Details, ApiError> {
         let service = &*self.service;
-        let offline = service.offline();
+        let ledgers = service.ledgers();
         let forecasts =
-            Box::pin(offline.forecast(subscription, quote, &standing.deleted_spaces, amounts, now))
+            Box::pin(ledgers.forecast(subscription, quote, &standing.deleted_spaces, amounts, now))
                 .await?;
         let terms = forecasts.iter().find_map(|forecast| *forecast);
         let terms = terms.map(|forecast| forecast.terms);
 
-        let rise = service.policy().price_changes.announced;
+        let rise = service.policy().schedule().announced_rise();
         let coming_cost = terms.zip(rise).and_then(|(terms, rise)| {
             let rate = rise.price.monthly_rate(&subscription.id, terms.bytes);
             (rate > terms.monthly_rate).then_some((rate, rise.at))

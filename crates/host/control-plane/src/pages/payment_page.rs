@@ -8,16 +8,15 @@ use axum::Form;
 use axum::extract::{FromRequest, Query, Request};
 use axum::http::{Method, StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
+use billing::reader::Reader;
+use billing::standing::Standing;
 use limits::AddressKey;
 use minca_hosting::billing::Money;
 use minca_hosting::payment::{PayError, PayRequest, PaymentMethod};
-use minca_hosting::reader::Reader;
 use minca_hosting::retention::Cause;
-use minca_hosting::standing::Standing;
 use minca_hosting::status::StatedNotice;
 use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::WalletRequest;
-use minca_hosting::wording::describe_closing;
 use qrcode::QrCode;
 use qrcode::render::svg;
 use serde::Deserialize;
@@ -102,12 +101,11 @@ impl Pages {
 
         let service = &*self.service;
         let policy = service.policy();
-        if let Some(date) = policy.closing.date() {
+        if let Some(text) = policy.schedule().announcement(u64::long_date) {
             let status = match *request.method() {
                 Method::POST => StatusCode::FORBIDDEN,
                 _ => StatusCode::OK,
             };
-            let text = describe_closing(date, u64::long_date);
             return Ok(self.notice(status, "This host takes no payments", &text));
         }
         if policy.pricing.is_none() || !service.takes_payments() {
@@ -228,7 +226,7 @@ impl Pages {
                     .map(|stated| describe(stated, &standing)),
             );
             notices.extend(standing.describe_deleted_spaces());
-            let quote = Box::pin(service.offline().quote(subscription, None, now)).await?;
+            let quote = Box::pin(service.ledgers().quote(subscription, None, now)).await?;
             let amounts = chosen.map_or_else(|| suggested_amounts(smallest), |amount| vec![amount]);
             details =
                 Some(Box::pin(self.details(subscription, &standing, &quote, &amounts, now)).await?);

@@ -9,9 +9,9 @@
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use backup::Recipient;
+use billing::document::BucketSecret;
+use billing::reminder::{EmailAddress, Progress};
 use jobs::Error;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::reminder::{EmailAddress, Progress};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{Enrollment, RecipientLimits, RecordKey};

@@ -1,6 +1,7 @@
 //! A ledger as its subscriber reads it: each movement of money, and the storage in between.
 
-use minca_hosting::billing::{Entry, Event, LedgerState, Money, Movement, statement};
+use billing::ledger::{Entry, Event, LedgerState, Movement, statement};
+use minca_hosting::billing::Money;
 
 use crate::wording::FormatMoney;
 

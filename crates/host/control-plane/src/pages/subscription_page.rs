@@ -9,9 +9,10 @@ use axum::Form;
 use axum::extract::{FromRequest, Query, Request};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
+use billing::subscription::Subscription;
 use limits::AddressKey;
 use minca_hosting::billing::Money;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::file_name::encode_uri_component;
 use serde::Deserialize;
 

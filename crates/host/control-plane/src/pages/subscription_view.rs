@@ -1,14 +1,13 @@
 //! Composes the page on which a subscriber reads the standing, the ledger and the spaces.
 
 use askama::Template;
+use billing::reader::{Payments, Reader};
+use billing::standing::Standing;
+use billing::subscription::{Renewal, Subscription};
+use billing::usage::{PassState, RequestedSpace};
 use minca_hosting::billing::Money;
-use minca_hosting::lifecycle::Renewal;
-use minca_hosting::quota::{PassState, RequestedSpace};
-use minca_hosting::reader::{Payments, Reader};
 use minca_hosting::retention::Cause;
-use minca_hosting::standing::Standing;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
-use minca_hosting::wording::describe_closing;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use super::Pages;
@@ -85,9 +84,8 @@ impl Pages {
             .for_reader(reader, subscription, now)
             .await?;
 
-        let closes_at = standing.closes_at;
         let mut warnings = Vec::new();
-        warnings.extend(closes_at.map(|at| describe_closing(at, u64::long_date)));
+        warnings.extend(policy.schedule().announcement(u64::long_date));
         let mut outlook = None;
         let mut dates = Vec::new();
         if standing.notices.is_empty() {
@@ -161,7 +159,7 @@ impl Pages {
                 .pricing
                 .map(|_| subscription.ledger.balance().amount(now)),
             price: PriceList::for_subscription(&policy, id)
-                .filter(|_| closes_at.is_none())
+                .filter(|_| standing.is_selling)
                 .map(|prices| prices.summary()),
             includes_tax: service.includes_tax(),
             pay_url: pay_url(id, standing.is_payable)?,

@@ -6,8 +6,9 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use backon::{ExponentialBuilder, Retryable};
+use billing::wallet::TokenTransfer;
 use minca_hosting::billing::Money;
-use minca_hosting::wallet::{Address, Hash, Receiver, TokenTransfer};
+use minca_hosting::wallet::{Address, Hash, Receiver};
 use minca_record::hex;
 use reqwest::{StatusCode, Url};
 use serde::de::{DeserializeOwned, Error as _};

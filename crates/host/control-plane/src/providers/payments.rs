@@ -10,12 +10,12 @@ use std::fmt::Debug;
 
 use async_trait::async_trait;
 use axum::http::HeaderMap;
-use minca_hosting::billing::{Money, Posting};
-use minca_hosting::debits::{Debit, DebitState};
-use minca_hosting::lifecycle::Renewal;
+use billing::ledger::Posting;
+use billing::reminder::EmailAddress;
+use billing::retention::PaymentAttempt;
+use billing::subscription::{Debit, DebitState, Renewal};
+use minca_hosting::billing::Money;
 use minca_hosting::payment::PayRequest;
-use minca_hosting::reminder::EmailAddress;
-use minca_hosting::retention::PaymentAttempt;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use store::{Store, StoreError};

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use billing::reminder::EmailAddress;
 use lettre::message::Mailbox;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue};
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
@@ -14,7 +15,6 @@ use lettre::transport::smtp::commands::{Data, Mail, Rcpt};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::transport::smtp::{self, SMTP_PORT, SUBMISSION_PORT, SUBMISSIONS_PORT};
 use lettre::{Address, Message};
-use minca_hosting::reminder::EmailAddress;
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use tokio::time::timeout;

@@ -3,8 +3,9 @@
 //! These texts depend only on the host's policy, so anyone may see them. The examples use the
 //! tariff and the balance that compute the real charges.
 
-use minca_hosting::billing::{Balance, Change, MONTH_SECONDS, Money, Tariff};
-use minca_hosting::policy::Policy;
+use billing::ledger::{Balance, Change, Tariff};
+use billing::policy::Policy;
+use minca_hosting::billing::{MONTH_SECONDS, Money};
 use minca_hosting::subscription::SubscriptionId;
 
 use super::{FormatNumber, describe_announced_rise};
@@ -129,7 +130,7 @@ impl PriceList {
 }
 
 fn coming(policy: &Policy) -> Policy {
-    match policy.price_changes.announced {
+    match policy.schedule().announced_rise() {
         Some(rise) => rise.price.set_in(policy.clone()),
         None => policy.clone(),
     }

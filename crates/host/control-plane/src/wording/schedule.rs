@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use billing::commitments::Commitments;
+use billing::policy::Policy;
+use billing::price::{Price, Rise};
+use billing::subscription::Subscription;
 use minca_hosting::billing::Money;
-use minca_hosting::commitments::{Commitments, Price, Rise};
-use minca_hosting::policy::{FreeTier, Policy};
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::policy::FreeTier;
+use minca_hosting::subscription::SubscriptionId;
 
 use super::{FormatMoney, FormatNumber};
 
@@ -16,7 +19,7 @@ pub const APPROVAL_DELAYED: &str = "The host still admits every account, because
 
 /// The sentence about the announced rise, if there is one.
 pub(crate) fn describe_announced_rise(policy: &Policy) -> Option<String> {
-    Some(describe(&policy.price_changes.announced?, policy))
+    Some(describe(&policy.schedule().announced_rise()?, policy))
 }
 
 /// Tells staff of each coming change of the price, even before it is published.

@@ -2,12 +2,13 @@
 
 use backup::HostBucket;
 use backup::restore_records;
+use billing::document::{BucketSecret, decode, document_name};
+use billing::policy::Policy;
+use billing::subscription::Subscription;
 use control_plane::jobs::Sweep;
 use minca_access::{InvitationDraft, encode_invite};
-use minca_hosting::document::{BucketSecret, decode, document_name};
-use minca_hosting::policy::Policy;
 use minca_hosting::request::Request;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::base64url;
 use minca_record::constitution::Constitution;
 use minca_record::derive::SpaceKey;
@@ -447,7 +448,7 @@ async fn the_sweep_keeps_a_subscription_whose_backup_is_paid_or_unreadable() {
         let mut paid = lapsed.clone();
         paid.extend_paid_until(clock() + DAY);
         // Gives the backup an encrypted section.
-        paid.pass = minca_hosting::subscription::JsonText::parse("{}");
+        paid.pass = billing::subscription::JsonText::parse("{}");
         host.put_backup(&paid, &sealed_with).await;
         host.store
             .write_subscription(&SubscriptionChange::new(&lapsed, None))

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use admin::AdminToken;
+use billing::policy::Policy;
+use billing::subscription::Subscription;
 use control_plane::jobs::Sweep;
 use control_plane::settings::Settings;
 use futures::StreamExt;
 use futures::future::join_all;
-use minca_hosting::policy::Policy;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::derive::identity_key;
 use store::postgres::{PostgresOptions, migrate};
 use store::{Holder, Store, SubscriptionChange, WorkerInfo, WorkerLoad};

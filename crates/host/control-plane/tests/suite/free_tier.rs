@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
+use billing::ledger::{Event, Posting};
+use billing::policy::Policy;
 use control_plane::jobs::Sweep;
-use minca_hosting::billing::{Event, Money, Posting};
-use minca_hosting::policy::{FreeTier, Policy, Pricing};
+use minca_hosting::billing::Money;
+use minca_hosting::policy::{FreeTier, Pricing};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use serde_json::{Value, json};
@@ -493,7 +495,7 @@ async fn a_notice_clears_although_the_queue_never_drains() {
 async fn an_account_whose_writes_do_not_fit_looks_full_in_the_members_that_apps_show() {
     let mut fixture = Fixture::start::<11>(policy(Some(TIER)), 0).await;
     fixture.subscribe("subscription", &[1_000]).await;
-    let mut usage = minca_hosting::allowances::RecentUsage::default();
+    let mut usage = billing::allowances::RecentUsage::default();
     usage.hits.refused_at = fixture.now();
     fixture
         .host

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::HostBucket;
+use billing::document::BucketSecret;
+use billing::policy::Policy;
+use billing::subscription::Subscription;
 use bucket::FolderStore;
 use control_plane::billing::SubscriptionService;
 use control_plane::jobs::LeaderJobs;
 use jobs::JobMetrics;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::Policy;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{Holder, Shard, Store, SubscriptionChange, Topic};
 use testkit::eventually;
@@ -55,10 +56,10 @@ async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
         .await
         .unwrap();
     // The sweep reads this backup to confirm the lapse.
-    let name = minca_hosting::document::document_name(&lapsed);
+    let name = billing::document::document_name(&lapsed);
     objects.block_reads(name.rsplit('/').next().unwrap(), 0);
     let (stuck, stuck_revision) = subscribe(stuck, now() + 86_400).await;
-    let name = minca_hosting::document::document_name(&stuck);
+    let name = billing::document::document_name(&stuck);
     objects.break_puts(&name, PutFault::Hang);
     let service = Arc::new(SubscriptionService::new(
         Arc::clone(&store),

@@ -9,6 +9,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use axum::Extension;
 use backup::HostBucket;
 use backup::restore_records;
+use billing::policy::Policy;
+use billing::subscription::Subscription;
 use bucket::FolderStore;
 use control_plane::api::routes;
 use control_plane::billing::SubscriptionService;
@@ -18,9 +20,8 @@ use control_plane::metrics::BillingMetrics;
 use control_plane::providers::smtp::SmtpClient;
 use jobs::JobMetrics;
 use limits::AddressKey;
-use minca_hosting::policy::Policy;
 use minca_hosting::request::Request;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use serde_json::json;
 use store::postgres::{PostgresOptions, migrate};
@@ -338,7 +339,7 @@ async fn a_write_that_did_not_fit_is_mailed_once() {
     let id = SubscriptionId::Space(space());
     let subscription = Subscription {
         paid_until: now() + 100 * DAY,
-        pass: minca_hosting::subscription::JsonText::parse("{}"),
+        pass: billing::subscription::JsonText::parse("{}"),
         ..Subscription::new(id, 1)
     };
     let constitution = b"{}".to_vec();
@@ -355,7 +356,7 @@ async fn a_write_that_did_not_fit_is_mailed_once() {
     world.enroll(&node, 1, "ann@a.example").await;
     let _term = node.become_leader().await;
     for _ in 0..2 {
-        let mut usage = minca_hosting::allowances::RecentUsage::default();
+        let mut usage = billing::allowances::RecentUsage::default();
         usage.hits.refused_at = now();
         node.store.add_usage(&[(id, usage)]).await.unwrap();
         node.until_scanned().await;

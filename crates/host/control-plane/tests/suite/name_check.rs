@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use backup::{HostBucket, restore_records};
+use billing::document::BucketSecret;
+use billing::policy::Policy;
+use billing::subscription::Subscription;
 use control_plane::billing::SubscriptionService;
 use control_plane::jobs::Sweep;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::Policy;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use object_store::ObjectStoreExt;
 use object_store::memory::InMemory;

@@ -2,8 +2,9 @@
 
 use backup::HostBucket;
 use backup::restore_records;
-use minca_hosting::migration::spent_payment;
-use minca_hosting::policy::{FreeTier, Policy};
+use billing::migration::spent_payment;
+use billing::policy::Policy;
+use minca_hosting::policy::FreeTier;
 use minca_hosting::subscription::SubscriptionId;
 use store::Store;
 

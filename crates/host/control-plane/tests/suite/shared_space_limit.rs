@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use billing::policy::Policy;
 use minca_hosting::billing::Money;
-use minca_hosting::policy::{FreeTier, Policy, Pricing};
+use minca_hosting::policy::{FreeTier, Pricing};
 use minca_record::constitution::Constitution;
 use serde_json::{Value, json};
 use store::{

@@ -4,11 +4,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use backup::restore_records;
+use billing::document::{BucketSecret, decode, document_name};
+use billing::policy::Policy;
+use billing::subscription::{JsonText, Subscription};
 use control_plane::jobs::Sweep;
-use minca_hosting::document::{BucketSecret, decode, document_name};
 use minca_hosting::pass::pass_body;
-use minca_hosting::policy::Policy;
-use minca_hosting::subscription::{JsonText, Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::base64url;
 use minca_record::constitution::Constitution;
 use minca_record::derive::SpaceKey;

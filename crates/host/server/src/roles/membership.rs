@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
+use billing::policy::Policy;
+use billing::shared_policy::SharedPolicy;
 use clock::unix_seconds;
 use instrumentation::gauge_value;
-use minca_hosting::policy::{Policy, SharedPolicy};
 use prometheus::IntGauge;
 use store::{Holder, ProcessReport, Store, StoreError, Topic};
 use tokio::sync::watch;

@@ -7,6 +7,9 @@ use std::time::Duration;
 use admin::{AddressList, AdminContext, AdminToken};
 use axum::Router;
 use backup::{BucketGuard, HostBucket};
+use billing::document::BucketSecret;
+use billing::policy::Policy;
+use billing::shared_policy::SharedPolicy;
 use clock::unix_seconds;
 use control_plane::billing::SubscriptionService;
 use control_plane::mail::Mailer;
@@ -15,8 +18,6 @@ use control_plane::providers::payments::PaymentProvider;
 use control_plane::providers::smtp::SmtpClient;
 use front::SuspendedAddresses;
 use jobs::Runner;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::{Policy, SharedPolicy};
 use minca_record::signing::SigningKey;
 use store::Control;
 

@@ -6,10 +6,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use billing::policy::Policy;
+use billing::shared_policy::SharedPolicy;
 use clock::unix_seconds;
 use instrumentation::gauge_value;
 use jobs::{Error, Job, JobMetrics, Next, Queue, Runner};
-use minca_hosting::policy::{Policy, SharedPolicy};
 use prometheus::IntGaugeVec;
 use store::{Doubt, LeaderLease, Store};
 use tokio::sync::watch;

@@ -8,7 +8,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use minca_hosting::document::BucketSecret;
+use billing::document::BucketSecret;
 use minca_record::did::Did;
 use minca_record::signing::SigningKey;
 use minca_record::{base64url, derive};

@@ -7,8 +7,8 @@ use backup::{
     HostBucket, LedgerScope, ReferenceDatabase, RehearsalReport, Restore, RestoreProgress,
     RestoreStatus, RestoreSummary,
 };
+use billing::policy::Policy;
 use futures::future::BoxFuture;
-use minca_hosting::policy::Policy;
 use store::{Holder, Shard};
 
 use super::bucket::{CommandBucket, open_bucket};

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use minca_hosting::closing::Closing;
-use minca_hosting::commitments::Commitments;
-use minca_hosting::policy::Policy;
+use billing::closing::Closing;
+use billing::commitments::Commitments;
+use billing::policy::Policy;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;

@@ -1,6 +1,6 @@
 //! The listing of all ledgers' entries.
 
-use minca_hosting::billing::{Entry, LedgerState};
+use billing::ledger::{Entry, LedgerState};
 use minca_hosting::subscription::SubscriptionId;
 
 /// An entry of any ledger.

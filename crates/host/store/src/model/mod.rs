@@ -33,6 +33,7 @@ pub use backup::{
     BackedUpSpace, BackupLag, FlushBacklog, PendingMetadata, SegmentKey, SegmentReplacement,
     SegmentRow, SpacesToRestore, StoreWriter,
 };
+pub use billing::usage::Usage;
 pub use clock::ClockState;
 pub use cluster::{
     BucketHealth, ClusterSnapshot, LeaseStatus, ProcessReport, Rank, ServerIdentity, WorkerInfo,
@@ -48,7 +49,6 @@ pub use file::{DroppedFile, FetchingSpace, FileUpload, KeptFile, StoredFile};
 pub use lease::{AcquireOutcome, Holder, LeaderLease, Lease, Shard};
 pub use ledger::{LedgerPosition, ListedBalance, ListedEntry};
 pub use mailbox::{MailboxUsage, NewMail};
-pub use minca_hosting::review::Usage;
 pub use notification::{Listener, Topic};
 pub use payer::{AvailableStorage, PayerLoad, Resource, SpacePayer, StorageRequest};
 pub use rate_limit::RateLimit;

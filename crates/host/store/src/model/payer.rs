@@ -1,8 +1,9 @@
 //! Types for reserving storage under a payer's ceiling, and for reporting the resources that payers
 //! use.
 
-use minca_hosting::allowances::RecentUsage;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use billing::allowances::RecentUsage;
+use billing::subscription::Subscription;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use super::SubscriptionMatch;

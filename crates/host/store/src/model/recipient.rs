@@ -1,6 +1,7 @@
 //! The rows of addresses that receive reminders.
 
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use billing::subscription::Subscription;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 /// One confirmed address of one subscription. The store never sees the address itself.

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use minca_hosting::billing::Entry;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use billing::ledger::Entry;
+use billing::subscription::Subscription;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use super::{AuditEntry, Decision, RecipientRow, WalletRecord};

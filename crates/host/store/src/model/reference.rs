@@ -1,7 +1,7 @@
 //! The references that keep a space hosted, and their effects (08 §11).
 
-use minca_hosting::references::Reference;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use billing::subscription::{Reference, Subscription};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use rows::IngestPolicy;

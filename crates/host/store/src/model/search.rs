@@ -1,6 +1,7 @@
 //! The operator's search for subscriptions.
 
-use minca_hosting::subscription::{State, Subscription, SubscriptionId};
+use billing::subscription::Subscription;
+use minca_hosting::subscription::{State, SubscriptionId};
 
 /// The criteria of a search, and the position of a page in its results.
 #[derive(Clone, Copy, Debug, Default)]

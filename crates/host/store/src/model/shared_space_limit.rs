@@ -1,6 +1,6 @@
 //! The counts and state of the shared-space limit (08 §17).
 
-use minca_hosting::shared_space_limit::{Activity, SharedSpaceLimit};
+use billing::shared_space_limit::{Activity, SharedSpaceLimit};
 use minca_record::content_id::ContentId;
 
 /// An event that changes which accounts and sessions count as a space's writers or readers, for the

@@ -1,7 +1,8 @@
 //! Changes to subscriptions, and the signed requests that cause them (08 §4 to §8).
 
+use billing::subscription::Subscription;
 use minca_hosting::request::ReplayKey;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 
 use super::NewSpace;
 

@@ -1,7 +1,8 @@
 //! The facts about spaces and planned erasures that an operator reads to answer a user's support
 //! request.
 
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use billing::subscription::Subscription;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 /// The state of a space's data. Times are in seconds since 1970.

@@ -1,10 +1,9 @@
 //! The host records of wallet payments, and the progress of the scan of a chain.
 
+use billing::wallet::{Invoice, Payee, TokenTransfer, TransferId, TransferState};
 use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
-use minca_hosting::wallet::{
-    Hash, Invoice, Payee, Receiver, TokenTransfer, TransferId, TransferState,
-};
+use minca_hosting::wallet::{Hash, Receiver};
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 

@@ -20,10 +20,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use billing::allowances::Allowances;
+use billing::shared_policy::SharedPolicy;
+use billing::subscription::Subscription;
 use jobs::{Job, Runner};
-use minca_hosting::allowances::{Allowances, Scope, Traffic};
-use minca_hosting::policy::SharedPolicy;
-use minca_hosting::subscription::{Plan, Subscription, SubscriptionId};
+use minca_hosting::allowances::{Scope, Traffic};
+use minca_hosting::subscription::{Plan, SubscriptionId};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use parking_lot::Mutex;

@@ -3,7 +3,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use minca_hosting::allowances::{RecentUsage, Scope, Traffic};
+use billing::allowances::RecentUsage;
+use minca_hosting::allowances::{Scope, Traffic};
 use minca_hosting::subscription::SubscriptionId;
 use parking_lot::Mutex;
 use tokio::time::Duration;

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::{Policy, SharedPolicy};
+use billing::document::BucketSecret;
+use billing::policy::Policy;
+use billing::shared_policy::SharedPolicy;
 use store::{Deletion, DeletionPermit, OperationKind, RetentionClock, Store, StoreError};
 
 use crate::database::StoreMonitor;

@@ -1,6 +1,6 @@
 //! Ends the service of a carry space that its account has closed (08 §10.4).
 
-use minca_hosting::subscription::Subscription;
+use billing::subscription::Subscription;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use store::{StoreError, SubscriptionChange, WriteOutcome};

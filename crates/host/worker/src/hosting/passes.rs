@@ -16,12 +16,13 @@ use std::sync::Arc;
 
 use backon::Retryable;
 use backup::HistoryError;
+use billing::quota::Limits;
+use billing::subscription::Subscription;
 use engine::Judge;
 use jobs::Queue;
 use limits::Cache;
 use minca_hosting::constants::{LINK_KEY_PREFIX, PASS_KEY_PREFIX, PASSES};
-use minca_hosting::quota::Limits;
-use minca_hosting::subscription::{Carry, Subscription};
+use minca_hosting::subscription::Carry;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::requirement::is_access_collection;

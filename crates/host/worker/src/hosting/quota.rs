@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 
+use billing::quota::{Limits, QuotaReport};
+use billing::usage::{PassState, RequestedSpace};
 use minca_hosting::pass::{MAX_PASSES, pass_key};
-use minca_hosting::quota::{Limits, PassState, QuotaReport, RequestedSpace};
 use minca_record::content_id::ContentId;
 use store::Usage;
 
@@ -110,8 +111,9 @@ impl QuotaTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use minca_hosting::policy::Policy;
-    use minca_hosting::subscription::{Subscription, SubscriptionId};
+    use billing::policy::Policy;
+    use billing::subscription::Subscription;
+    use minca_hosting::subscription::SubscriptionId;
 
     fn space(number: u64) -> ContentId {
         ContentId::of(&number.to_be_bytes())

@@ -11,14 +11,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use billing::document::BucketSecret;
+use billing::service::idle_deadline;
+use billing::shared_policy::SharedPolicy;
+use billing::shared_space_limit::{day_of, first_day};
 use clock::unix_seconds;
 use engine::Engine;
 use jobs::{Error, Job, Next, Queue, Runner};
 use limits::Cache;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::lifecycle::idle_deadline;
-use minca_hosting::policy::SharedPolicy;
-use minca_hosting::shared_space_limit::{day_of, first_day};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use parking_lot::Mutex;

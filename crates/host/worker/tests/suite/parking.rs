@@ -3,8 +3,9 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use billing::policy::Policy;
 use link::{ConnectionId, ToFront};
-use minca_hosting::policy::{FreeTier, Policy};
+use minca_hosting::policy::FreeTier;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::constitution::Constitution;
 use minca_record::json::Object;

@@ -6,6 +6,11 @@ use std::ops::{Add, Sub};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::constants::DAY;
+
+/// The billing month: 30 days.
+pub const MONTH_SECONDS: u64 = 30 * DAY;
+
 const MICROS_PER_DOLLAR: u64 = 1_000_000;
 const MICROS_PER_CENT: i64 = 10_000;
 const MAX_DOLLAR_DIGITS: usize = 5;
@@ -80,16 +85,17 @@ impl Money {
     }
 
     /// The cost of `seconds` if this is a monthly rate. Rounded down.
-    pub(crate) fn over(self, seconds: u64) -> Money {
-        Money::saturating(self.wide() * i128::from(seconds) / i128::from(super::MONTH_SECONDS))
+    pub fn over(self, seconds: u64) -> Money {
+        Money::saturating(self.wide() * i128::from(seconds) / i128::from(MONTH_SECONDS))
     }
 
     /// Converts the result of a wider calculation.
-    pub(crate) fn saturating(micros: i128) -> Money {
+    pub fn saturating(micros: i128) -> Money {
         Money(micros.clamp(i64::MIN.into(), i64::MAX.into()) as i64)
     }
 
-    pub(crate) fn wide(self) -> i128 {
+    /// The amount in millionths of a dollar, for a calculation that could overflow.
+    pub fn wide(self) -> i128 {
         self.0.into()
     }
 }

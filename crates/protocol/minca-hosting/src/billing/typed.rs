@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use super::Money;
+use super::money::Money;
 
 /// The ways to name the currency, before or after the number. Longer ones come first.
 const CURRENCY_NAMES: [&str; 5] = ["dollars", "dollar", "us$", "usd", "$"];

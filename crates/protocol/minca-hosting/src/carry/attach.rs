@@ -1,15 +1,14 @@
-//! Validates a request to attach a carry space to a subscription (08 §9).
+//! Parses a request to attach a carry space to a subscription (08 §9).
 
 use minca_access::{Invite, InviteError, check_invitation};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object};
 use thiserror::Error;
 
 use super::carry_space::CarrySpaceReader;
-use crate::subscription::policy::Policy;
-use crate::subscription::{Carry, Subscription, SubscriptionId};
+use crate::subscription::Carry;
 
 /// Maximum length of an invite to a carry space, in characters.
 pub const MAX_INVITE_LENGTH: usize = 16_000;
@@ -19,33 +18,6 @@ const DERIVED_CREATED_AT: &str = "1970-01-01T00:00:00.000Z";
 
 /// The names of the derived spaces that are not carry spaces (03 §13.1).
 const OTHER_DERIVED_SPACES: [&str; 2] = ["Account registry", "Contacts"];
-
-/// The host state that an attach request is checked against.
-#[derive(Clone, Copy, Debug)]
-pub struct AttachContext<'a> {
-    /// The key that signed the request (step 1).
-    pub subscriber: Did,
-    /// The subscriber's existing subscription, if any.
-    pub subscription: Option<&'a Subscription>,
-    /// The host's policy.
-    pub policy: &'a Policy,
-    /// The current time, in Unix seconds.
-    pub now: u64,
-    /// The time at which the balance is read. It is earlier until an outage has been recorded.
-    pub billing_time: u64,
-}
-
-/// The result of a successful attach. It must be committed in the same transaction as the request's
-/// replay key.
-#[derive(Debug)]
-pub struct Attachment {
-    /// The updated subscription.
-    pub subscription: Subscription,
-    /// The carry space to host.
-    pub carry_space: InvitedSpace,
-    /// The previously attached carry space, if it was a different one.
-    pub replaces: Option<ContentId>,
-}
 
 /// A carry space, as decoded from an invite.
 #[derive(Debug)]
@@ -117,67 +89,12 @@ impl AttachError {
     }
 }
 
-/// Validates the body of an authenticated attach request (08 §9, steps 2 to 5) and returns the
-/// changes to commit in step 7.
-///
-/// # Errors
-/// [`AttachError`] for the first step that fails.
-pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, AttachError> {
-    let body = json::from_slice(body, MAX_MESSAGE_DEPTH).map_err(|_| AttachError::InvalidBody)?;
-    let (account, invite) = parse_body(&body).ok_or(AttachError::InvalidBody)?;
-    if !context.policy.allows_account(&account) {
-        return Err(AttachError::NotAllowed);
-    }
-
-    let id = SubscriptionId::Account(context.subscriber);
-    let mut subscription = Subscription::paid_or_free(
-        id,
-        context.subscription,
-        context.policy,
-        context.billing_time,
-    )
-    .ok_or(AttachError::NotPaid)?;
-
-    let carry_space = parse_invite(invite, &account, context.now)?;
-    // Early apps did not derive their carry spaces, so a stored attachment may have any form.
-    let stored = subscription.carry.as_ref().map(|carry| carry.space);
-    let space = &carry_space.constitution;
-    if stored != Some(space.id()) && !is_derived_carry_space(space) {
-        return Err(CarryInviteError::OrdinarySpace.into());
-    }
-
-    let carry = Carry {
-        account,
-        space: carry_space.constitution.id(),
-        invite: invite.into(),
-    };
-    let previous = subscription.carry.replace(carry);
-    (
-        subscription.lifecycle.left_at,
-        subscription.lifecycle.resumed_at,
-    ) = (None, 0);
-    subscription.lifecycle.withdrawn_at = None;
-    subscription.lifecycle.is_withdrawal_implied = false;
-    // The checks above have passed, so nothing stops the service.
-    subscription.lifecycle.stopped = None;
-    subscription.lifecycle.is_return_requested = false;
-    subscription.revision += 1;
-
-    let replaces = previous.map(|previous| previous.space);
-    Ok(Attachment {
-        replaces: replaces.filter(|previous| *previous != carry_space.constitution.id()),
-        subscription,
-        carry_space,
-    })
-}
-
 /// The account and the carry space that an attach request is for, if the request has a valid invite
 /// which that account signed. The sender may be anyone who holds that invite. `now` is in Unix
 /// seconds.
 pub fn proven_attachment(body: &[u8], now: u64) -> Option<(Did, ContentId)> {
-    let body = json::from_slice(body, MAX_MESSAGE_DEPTH).ok()?;
-    let (account, invite) = parse_body(&body)?;
-    let invited = parse_invite(invite, &account, now).ok()?;
+    let (account, invite) = parse_body(body)?;
+    let invited = parse_invite(&invite, &account, now).ok()?;
     Some((account, invited.constitution.id()))
 }
 
@@ -194,7 +111,7 @@ pub fn open_carry(carry: &Carry) -> Result<InvitedSpace, CarryInviteError> {
 /// Whether a private space with one founder has the form of a derived carry space. Anyone who was
 /// ever invited to an ordinary space could otherwise attach it, and the host would discard its
 /// records.
-fn is_derived_carry_space(space: &Constitution) -> bool {
+pub fn is_derived_carry_space(space: &Constitution) -> bool {
     let member = |name| space.object().str_member(name);
     space.roles().is_empty()
         && member("createdAt") == Some(DERIVED_CREATED_AT)
@@ -202,16 +119,20 @@ fn is_derived_carry_space(space: &Constitution) -> bool {
 }
 
 /// Extracts the account and the invite (step 2).
-fn parse_body(body: &Value) -> Option<(Did, &str)> {
+pub fn parse_body(body: &[u8]) -> Option<(Did, Box<str>)> {
+    let body = json::from_slice(body, MAX_MESSAGE_DEPTH).ok()?;
     let body: &Object = body.as_object()?;
     let account = Did::parse(body.get("account")?.as_str()?).ok()?;
     let invite = body.get("invite")?.as_str()?;
     // A valid invite is ASCII, so its byte length equals its character count.
-    (invite.len() <= MAX_INVITE_LENGTH).then_some((account, invite))
+    (invite.len() <= MAX_INVITE_LENGTH).then(|| (account, invite.into()))
 }
 
 /// Parses and validates the invite (step 5).
-fn parse_invite(
+///
+/// # Errors
+/// [`CarryInviteError`] unless `account` has issued it for a space that can be its carry space.
+pub fn parse_invite(
     invite: &str,
     account: &Did,
     now_seconds: u64,

@@ -20,7 +20,7 @@ use crate::pass::{Pass, PassError, pass_key};
 
 /// Reads the passes, the short links and the close marker of one carry space.
 ///
-/// It can only be constructed from an invite (see [`attach`](crate::attach::attach)). It retains
+/// It can only be constructed from an invite (see `attach::parse_invite`). It retains
 /// only the seal key derived from the space key, never exposes it, and decrypts only `sys.pass`
 /// and `sys.link` records.
 pub struct CarrySpaceReader {

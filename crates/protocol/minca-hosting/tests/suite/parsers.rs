@@ -1,12 +1,12 @@
 //! Property test: the parsers never panic on arbitrary JSON.
 
-use minca_hosting::attach::{AttachContext, attach};
+use billing::attach::{AttachContext, attach};
+use billing::document::{BucketSecret, decode as read_document, document_name, encode};
+use billing::policy::Policy;
 use minca_hosting::call::Call;
 use minca_hosting::constants::STATUS_LABEL;
 use minca_hosting::device::{ParsedDescription, peer_address};
-use minca_hosting::document::{BucketSecret, decode as read_document, document_name, encode};
 use minca_hosting::pass::{Pass, pass_key};
-use minca_hosting::policy::Policy;
 use minca_hosting::request::Request;
 use minca_hosting::status::{SignedStatus, StatusError};
 use minca_hosting::subscription::SubscriptionId;

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use billing::document::{self, BucketSecret, document_name};
+use billing::policy::Policy;
+use billing::subscription::Subscription;
 use minca_hosting::constants;
 use minca_hosting::description::Description;
 use minca_hosting::device::{ParsedDescription, carrier_key, hosting_key, peer_address};
-use minca_hosting::document::{self, BucketSecret, document_name};
 use minca_hosting::pass::{Pass, pass_body, pass_key};
-use minca_hosting::policy::Policy;
 use minca_hosting::request::{Request, RequestAuthError};
 use minca_hosting::status::{SignedStatus, Status};
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::base64url;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use billing::allowances::CEILING_FACTOR;
 use futures::future::join_all;
-use minca_hosting::allowances::CEILING_FACTOR;
 use sqlx::{Connection, PgConnection};
 use testkit::cluster::{Cluster, Node, Role};
 use testkit::signer::{Draft, VersionSigner, version_id};

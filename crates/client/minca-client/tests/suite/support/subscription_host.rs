@@ -5,22 +5,23 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use billing::attach::{AttachContext, attach};
+use billing::policy::Policy;
+use billing::subscription::Subscription;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use minca_client::Account;
-use minca_hosting::attach::{AttachContext, attach};
 use minca_hosting::call::Call;
 use minca_hosting::carry_space::{CarryEntry, CarrySpaceReader};
 use minca_hosting::constants::DESCRIPTION_PATH;
 use minca_hosting::description::Description;
 use minca_hosting::pass::Pass;
-use minca_hosting::policy::Policy;
 use minca_hosting::request::Request as SignedRequest;
 use minca_hosting::status::Status;
-use minca_hosting::subscription::{Carry, Subscription, SubscriptionId};
+use minca_hosting::subscription::{Carry, SubscriptionId};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::{Did, DidCache};
@@ -282,7 +283,8 @@ impl State {
         let stored = self.subscriptions.get(&subscription);
         let id = SubscriptionId::Account(subscription);
         let host_did = self.key.did();
-        let mut status = Status::new(id, stored, None, &self.policy, host_did, now);
+        let mut status =
+            billing::status::build(id, stored.as_slice(), None, &self.policy, host_did, now);
         let carry = stored.and_then(|stored| stored.carry.as_ref());
         let carry = carry.map(|carry| carry.space.to_string());
         status.spaces = carry.map_or(0, |carry| self.contents(&carry).passes.len() as u64);

@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use billing::document::decode;
+use billing::ledger::Event;
+use billing::migration::{OPENING_KEY, ReferenceFund, TERMS_KEY};
 use futures::TryStreamExt;
 use minca_hosting::attach::open_carry;
-use minca_hosting::billing::Event;
 use minca_hosting::carry_space::{CarryEntry, CarrySpaceReader};
-use minca_hosting::document::decode;
-use minca_hosting::migration::{OPENING_KEY, ReferenceFund, TERMS_KEY};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::json;

@@ -6,10 +6,10 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use billing::document::{BucketSecret, SUBSCRIPTIONS_PREFIX, decode};
+use billing::migration::ReferenceFund;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt, future};
-use minca_hosting::document::{BucketSecret, SUBSCRIPTIONS_PREFIX, decode};
-use minca_hosting::migration::ReferenceFund;
 use minca_record::content_id::ContentId;
 use minca_record::files::FileId;
 use minca_record::json;

@@ -15,15 +15,17 @@ mod database;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use billing::document::{BucketSecret, SUBSCRIPTIONS_PREFIX};
+use billing::ledger::Entry;
+use billing::migration::{OPENING_KEY, ReferenceFund, spent_payment};
+use billing::policy::Policy;
+use billing::subscription::Subscription;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future, stream};
 use minca_hosting::attach::open_carry;
-use minca_hosting::billing::{Entry, Money};
+use minca_hosting::billing::Money;
 use minca_hosting::carry_space::{CarryEntry, CarrySpaceReader};
-use minca_hosting::document::{BucketSecret, SUBSCRIPTIONS_PREFIX};
-use minca_hosting::migration::{OPENING_KEY, ReferenceFund, spent_payment};
-use minca_hosting::policy::Policy;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::{hex, version};

@@ -1,7 +1,8 @@
 //! Opens invoices. This needs no node, so payers can send money while the node is unreachable.
 
+use billing::wallet::{AmountPool, Invoice, Payee, candidate_amounts};
 use minca_hosting::billing::Money;
-use minca_hosting::wallet::{AmountPool, Invoice, Payee, Receiver, candidate_amounts};
+use minca_hosting::wallet::Receiver;
 use store::{Store, WalletContent};
 
 use super::WalletError;

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use minca_hosting::retention::MAX_PAYMENT_WAIT_DAYS;
+use billing::retention::MAX_PAYMENT_WAIT_DAYS;
+use billing::wallet::Invoice;
 use minca_hosting::subscription::SubscriptionId;
-use minca_hosting::wallet::{Invoice, Receiver};
+use minca_hosting::wallet::Receiver;
 use store::{
     ChainRead, Rescan, ScanCursor, ScanFailure, SkippedBlocks, Store, StoreError, WalletCategory,
     WalletContent, WalletKey, WalletRecord,

@@ -6,7 +6,8 @@
 
 use std::ops::RangeInclusive;
 
-use minca_hosting::wallet::{Receiver, TokenTransfer};
+use billing::wallet::TokenTransfer;
+use minca_hosting::wallet::Receiver;
 use store::{ChainRead, Purpose, ScanCursor, SkippedBlocks, Store};
 
 use super::WalletError;

@@ -4,15 +4,14 @@
 //! restore can therefore give a credited transfer to another payee. Within one ledger, the
 //! posting's key makes a repetition harmless.
 
-use minca_hosting::subscription::{Subscription, SubscriptionId};
-use minca_hosting::wallet::{Invoice, Payee, TokenTransfer, TransferId, TransferState};
+use billing::subscription::Subscription;
+use billing::wallet::{Invoice, Payee, TokenTransfer, TransferId, TransferState};
+use minca_hosting::subscription::SubscriptionId;
 use store::{Store, StoreError, WalletCategory, WalletContent, WalletKey, WalletRecord};
 
 use super::records::DurableRecords;
 use super::{ALERT_AMOUNT, WalletError};
-use crate::billing::{
-    BillingClock, Ledgers, OfflineCharges, RecordBackups, Reviewer, SubscriptionService,
-};
+use crate::billing::{BillingClock, Ledgers, RecordBackups, Reviewer, SubscriptionService};
 use crate::providers::payments::PaymentPurpose;
 
 /// The transfers that the host has received. All methods may run concurrently in any processes.
@@ -22,7 +21,6 @@ pub struct Transfers<'a> {
     records: DurableRecords<'a>,
     backups: RecordBackups<'a>,
     ledgers: Ledgers<'a>,
-    offline: OfflineCharges<'a>,
     reviewer: Reviewer<'a>,
 }
 
@@ -35,7 +33,6 @@ impl Transfers<'_> {
             records: DurableRecords::new(service),
             backups: service.backups(),
             ledgers: service.ledgers(),
-            offline: service.offline(),
             reviewer: service.reviewer(),
         }
     }
@@ -236,7 +233,7 @@ impl Transfers<'_> {
         let now = self.time.subscription_time().await?;
         let stored = self.store.subscription(&id).await?;
         let subscription = stored.unwrap_or_else(|| Subscription::new(id, now));
-        let quote = self.offline.quote(&subscription, None, now).await?;
+        let quote = self.ledgers.quote(&subscription, None, now).await?;
         let offer = quote.offer.map(|(amount, _)| amount);
         Ok(Payee {
             subscription: id,

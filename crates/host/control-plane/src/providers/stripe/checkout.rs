@@ -1,6 +1,6 @@
 //! Finds out what has become of the payment on one checkout page.
 
-use minca_hosting::debits::DEBIT_SECONDS;
+use billing::subscription::DEBIT_SECONDS;
 use minca_record::did::Did;
 use minca_record::file_name::encode_uri_component;
 use serde_json::Value;

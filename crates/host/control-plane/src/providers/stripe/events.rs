@@ -1,8 +1,8 @@
 //! Translates Stripe's events and objects into ledger postings.
 
-use minca_hosting::billing::{Event, Money, Posting};
-use minca_hosting::debits::{Debit, DebitState};
-use minca_hosting::lifecycle::Renewal;
+use billing::ledger::{Event, Posting};
+use billing::subscription::{Debit, DebitState, Renewal};
+use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use serde_json::Value;

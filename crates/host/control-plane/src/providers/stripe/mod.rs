@@ -13,9 +13,8 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use async_trait::async_trait;
+use billing::subscription::{DebitState, Renewal};
 use minca_hosting::billing::Money;
-use minca_hosting::debits::DebitState;
-use minca_hosting::lifecycle::Renewal;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use minca_record::file_name::encode_uri_component;

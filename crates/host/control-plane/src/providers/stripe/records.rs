@@ -4,10 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use backon::{ExponentialBuilder, Retryable};
+use billing::retention::PaymentAttempt;
+use billing::subscription::{DEBIT_SECONDS, DebitState, Renewal};
 use jobs::Error;
-use minca_hosting::debits::{DEBIT_SECONDS, DebitState};
-use minca_hosting::lifecycle::Renewal;
-use minca_hosting::retention::PaymentAttempt;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use serde_json::Value;

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use billing::ledger::{Entry, Event, Opening};
 use control_plane::wording::FormatNumber;
-use minca_hosting::billing::{Entry, Event, Money, Opening};
+use minca_hosting::billing::Money;
 use serde_json::{Value, json};
 use store::{AuditedCall, BackupState};
 

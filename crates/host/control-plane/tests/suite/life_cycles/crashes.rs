@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
+use billing::ledger::Event;
 use control_plane::billing::Period;
 use control_plane::jobs::{Reminders, Sweep};
-use minca_hosting::billing::{Event, Money};
+use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
 use parking_lot::Mutex;
 use serde_json::{Value, json};

@@ -1,8 +1,9 @@
 //! What the host's real callers do in each state in which the database is in doubt.
 
+use billing::ledger::Event;
 use control_plane::jobs::Sweep;
 use futures::TryStreamExt;
-use minca_hosting::billing::{Event, Money};
+use minca_hosting::billing::Money;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use serde_json::{Value, json};

@@ -1,13 +1,16 @@
 //! Random life cycles, checked against what each subscriber did, paid and was told.
 //!
+//! They check the driver, the store and the providers. The `billing` crate's simulation runs many
+//! more against the model alone.
+//!
 //! `LIFE_CYCLES` sets their number, and `FIRST_SEED` the first host's seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use billing::price::Price;
+use billing::usage::PassState;
 use control_plane::wording::FormatNumber;
 use minca_hosting::billing::Money;
-use minca_hosting::commitments::Price;
-use minca_hosting::quota::PassState;
 use minca_hosting::retention::Cause;
 use minca_record::content_id::ContentId;
 use rand::rngs::StdRng;
@@ -22,8 +25,6 @@ use super::books::books_split_at;
 use super::sign_ups::{assert_closed, set_closed};
 use super::user::User;
 use super::world::{DAY, HOUR, MB, START, World, day, free_tier, now, payload, priced};
-
-const USERS_PER_HOST: u64 = 50;
 
 /// Subscribers act until the first of these days, so that most have ended by the second.
 const ACTIVE_DAYS: u64 = 100;
@@ -738,7 +739,7 @@ impl Simulation {
 
     async fn run(&mut self) {
         let mut lives = Vec::new();
-        for number in 0..USERS_PER_HOST {
+        for number in 0..users_per_host() {
             lives.push(self.sign_up(number).await);
         }
         self.world.run_jobs().await;
@@ -832,7 +833,7 @@ impl Simulation {
     }
 
     async fn check(&mut self, lives: &mut [Life]) {
-        assert_closed(&self.world, &User::new(USERS_PER_HOST), self.is_closed).await;
+        assert_closed(&self.world, &User::new(users_per_host()), self.is_closed).await;
         for life in lives {
             self.read_mail(life).await;
             self.check_settings(life).await;
@@ -865,6 +866,10 @@ impl Life {
     }
 }
 
+fn users_per_host() -> u64 {
+    testkit::sample_or_all(8, 50)
+}
+
 pub(super) fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|value| value.parse().unwrap())
 }
@@ -872,10 +877,10 @@ pub(super) fn setting(name: &str) -> Option<u64> {
 #[tokio::test]
 #[ignore = "slow"]
 async fn random_life_cycles_lose_neither_data_nor_money() {
-    let default = testkit::sample_or_all(150, 10_000);
+    let default = testkit::sample_or_all(24, 10_000);
     let hosts = setting("LIFE_CYCLES")
         .unwrap_or(default)
-        .div_ceil(USERS_PER_HOST);
+        .div_ceil(users_per_host());
     let mut counts = BTreeMap::new();
     for seed in (setting("FIRST_SEED").unwrap_or(0)..).take(hosts as usize) {
         let mut policy = if seed % 3 == 2 { free_tier() } else { priced() };
@@ -898,9 +903,9 @@ async fn random_life_cycles_lose_neither_data_nor_money() {
         simulation.world.store().close().await;
         counts = simulation.counts;
     }
-    println!("{} life cycles: {counts:?}", hosts * USERS_PER_HOST);
+    println!("{} life cycles: {counts:?}", hosts * users_per_host());
     assert!(
-        hosts == 1 || counts["deletion"] > hosts * USERS_PER_HOST / 4,
+        hosts == 1 || counts["deletion"] > hosts * users_per_host() / 4,
         "too little is ever deleted"
     );
     assert!(counts["checked return"] > 0);

@@ -1,9 +1,9 @@
 //! Subscriptions with the same carry space pay for it once, and stay in service while any pays.
 
+use billing::customer::MAX_FREE_KEYS;
+use billing::policy::Policy;
+use billing::subscription::Subscription;
 use minca_hosting::billing::Money;
-use minca_hosting::policy::Policy;
-use minca_hosting::pool::MAX_FREE_MEMBERS;
-use minca_hosting::subscription::Subscription;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -104,7 +104,7 @@ async fn a_further_key_is_no_sign_up_and_cannot_be_turned_into_one() {
         .admin("PUT", "sign-ups", json!({ "per_day": 0 }))
         .await;
     set_closed(&world, true).await;
-    for key in 1..MAX_FREE_MEMBERS as u64 {
+    for key in 1..MAX_FREE_KEYS as u64 {
         assert_eq!(first.with_new_key(key).attach(&world).await, 200);
     }
     assert_eq!(first.with_new_key(9).attach(&world).await, 403);

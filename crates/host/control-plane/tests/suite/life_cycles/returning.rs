@@ -620,7 +620,7 @@ async fn a_shared_space_that_starts_paying_for_itself_pays_for_its_time_offline(
     };
     let pass = format!(
         r#"{{"pass":{}}}"#,
-        minca_hosting::subscription::JsonText::from(&minca_record::json::Value::from(pass_body(
+        billing::subscription::JsonText::from(&minca_record::json::Value::from(pass_body(
             &constitution,
             None
         )))

@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use backup::LedgerScope::{All, OfChangedSubscriptions};
+use billing::ledger::{Event, Posting};
+use billing::policy::Policy;
 use control_plane::jobs::Sweep;
-use minca_hosting::billing::{Event, Money, Posting};
-use minca_hosting::policy::Policy;
+use minca_hosting::billing::Money;
 use minca_record::derive::SpaceKey;
 use minca_record::did::Did;
 use minca_record::hex;

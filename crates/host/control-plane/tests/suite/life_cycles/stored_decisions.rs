@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use billing::policy::Policy;
 use futures::TryStreamExt;
 use minca_hosting::billing::Money;
-use minca_hosting::policy::Policy;
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 use object_store::path::Path;

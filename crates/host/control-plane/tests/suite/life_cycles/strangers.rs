@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use minca_hosting::subscription::{Carry, Subscription};
+use billing::subscription::Subscription;
+use minca_hosting::subscription::Carry;
 use minca_record::content_id::ContentId;
 use serde_json::Value;
 use store::{NewSpace, SubscriptionChange};

@@ -211,7 +211,7 @@ async fn an_erasure_deletes_only_what_its_preview_named() {
 #[tokio::test]
 #[ignore = "slow: ./test core"]
 async fn denying_an_admitted_account_keeps_its_data_until_the_stated_date() {
-    let mut policy = minca_hosting::policy::Policy::free(Some([].into()));
+    let mut policy = billing::policy::Policy::free(Some([].into()));
     policy.retention_days = 30;
     let mut world = World::start(policy).await;
     let user = User::new(1);
@@ -304,7 +304,7 @@ async fn an_impostors_export_and_erasure_concern_nothing_of_the_account() {
 
 #[tokio::test]
 async fn only_the_erasure_of_the_accounts_own_subscription_ends_its_admission() {
-    let policy = minca_hosting::policy::Policy::free(Some([].into()));
+    let policy = billing::policy::Policy::free(Some([].into()));
     let mut world = World::start(policy).await;
     let ann = User::new(1);
     let path = format!("accounts/{}", ann.account.did());

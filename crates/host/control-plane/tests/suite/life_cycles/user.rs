@@ -1,7 +1,8 @@
 //! An account with a subscription, and the requests that its app makes.
 
-use minca_hosting::billing::{Event, Money};
-use minca_hosting::lifecycle::idle_deadline;
+use billing::ledger::Event;
+use billing::service::idle_deadline;
+use minca_hosting::billing::Money;
 use minca_hosting::request::Request;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::constitution::Constitution;

@@ -13,6 +13,9 @@ use backup::{
     HostBucket, LedgerScope, RecordMode, RecordPass, Records, Restore, RestoreError,
     RestoreProgress, back_up_metadata, restore_records,
 };
+use billing::ledger::Entry;
+use billing::policy::Policy;
+use billing::shared_policy::SharedPolicy;
 use control_plane::api::routes;
 use control_plane::billing::wallet::ChainScan;
 use control_plane::billing::{Period, SubscriptionService};
@@ -26,9 +29,9 @@ use control_plane::providers::stripe::{Stripe, StripeSettings};
 use control_plane::settings::Settings;
 use futures::TryStreamExt;
 use limits::AddressKey;
-use minca_hosting::billing::{Entry, Money};
+use minca_hosting::billing::Money;
 use minca_hosting::pass::pass_key;
-use minca_hosting::policy::{FreeTier, Policy, Pricing, SharedPolicy};
+use minca_hosting::policy::{FreeTier, Pricing};
 use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::Receiver;
 use minca_record::constitution::Constitution;

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use billing::document::BucketSecret;
+use billing::ledger::Terms;
+use billing::subscription::{JsonText, Subscription};
 use control_plane::jobs::LeaderJobs;
 use instrumentation::Registry;
 use jobs::JobMetrics;
-use minca_hosting::billing::{Money, Terms};
-use minca_hosting::document::BucketSecret;
-use minca_hosting::subscription::{JsonText, Subscription, SubscriptionId};
+use minca_hosting::billing::Money;
+use minca_hosting::subscription::SubscriptionId;
 use store::{Doubt, LeaderLease, Milestone};
 use testkit::eventually;
 use testkit::flaky_bucket::PutFault;

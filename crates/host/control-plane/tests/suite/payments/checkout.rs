@@ -4,11 +4,12 @@ use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use billing::subscription::Subscription;
 use control_plane::providers::payments::{Checkout, PaymentProvider, ProviderError};
 use minca_hosting::billing::Money;
 use minca_hosting::payment::{PayRequest, PaymentMethod};
 use minca_hosting::policy::Pricing;
-use minca_hosting::subscription::{Carry, Subscription, SubscriptionId};
+use minca_hosting::subscription::{Carry, SubscriptionId};
 use minca_record::content_id::ContentId;
 use serde_json::json;
 use store::{NewSpace, SubscriptionChange, SuspensionTarget};

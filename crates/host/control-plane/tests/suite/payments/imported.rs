@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use billing::ledger::{Event, Posting};
+use billing::migration::{ReferenceFund, spent_payment};
 use control_plane::billing::{Period, UncertainPayment};
-use minca_hosting::billing::{Event, Money, Posting};
-use minca_hosting::migration::{ReferenceFund, spent_payment};
+use minca_hosting::billing::Money;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};

@@ -4,8 +4,9 @@
 //! Each schedule has its own seed and subscription. A batch of schedules shares a host, and with it
 //! the clock, the database losses and the rollbacks.
 
+use billing::ledger::Event;
 use futures::FutureExt;
-use minca_hosting::billing::{Event, Money};
+use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::derive::identity_key;
 use rand::rngs::StdRng;

@@ -1,8 +1,8 @@
 //! Tests of `src/wording/prices.rs`.
 
+use billing::policy::Policy;
 use control_plane::internals::{GB, PriceList};
 use minca_hosting::billing::Money;
-use minca_hosting::policy::Policy;
 use minca_hosting::policy::{FreeTier, Pricing};
 
 const FIVE_DOLLARS: Money = Money::from_cents(500);

@@ -2,10 +2,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use billing::policy::Policy;
+use billing::subscription::{JsonText, Subscription};
 use futures::future::join_all;
 use minca_hosting::billing::MONTH_SECONDS;
-use minca_hosting::policy::Policy;
-use minca_hosting::subscription::{JsonText, Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use serde_json::json;
 use store::{RecordKind, SubscriptionChange};
 

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use billing::ledger::{Event, Posting};
+use billing::policy::Policy;
 use control_plane::pages::{Site, public_routes};
 use control_plane::settings::Settings;
-use minca_hosting::billing::{Event, Money, Posting};
-use minca_hosting::policy::Policy;
+use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{

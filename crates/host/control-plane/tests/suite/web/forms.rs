@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use billing::policy::Policy;
 use futures::future::join_all;
-use minca_hosting::policy::Policy;
 
 use super::browser::add_spaces;
 use super::{AdminPort, Reply, did, new_space, priced};

@@ -12,11 +12,13 @@ mod transfers;
 
 use std::sync::Arc;
 
+use ::billing::policy::Policy;
+use ::billing::subscription::Subscription;
 use ::minca_hosting::billing::Money;
 use admin::AdminToken;
 use axum::Router;
-use minca_hosting::policy::{FreeTier, Policy, Pricing};
-use minca_hosting::subscription::{Carry, Subscription, SubscriptionId};
+use minca_hosting::policy::{FreeTier, Pricing};
+use minca_hosting::subscription::{Carry, SubscriptionId};
 use minca_record::content_id::ContentId;
 use minca_record::derive::identity_key;
 use minca_record::did::Did;

@@ -1,8 +1,8 @@
 //! The pages on the public port.
 
+use billing::policy::Policy;
 use control_plane::pages::{Site, public_routes};
 use control_plane::settings::Settings;
-use minca_hosting::policy::Policy;
 use reqwest::RequestBuilder;
 
 use super::{HOSTILE, Reply, client, did, priced, serve, with_free_tier};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use backup::Recipient;
-use minca_hosting::policy::Policy;
+use billing::policy::Policy;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use serde_json::json;

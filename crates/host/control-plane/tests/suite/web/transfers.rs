@@ -1,7 +1,8 @@
 //! The console's page for wallet transfers.
 
+use billing::wallet::{TokenTransfer, TransferState};
 use minca_hosting::billing::Money;
-use minca_hosting::wallet::{Hash, Receiver, TokenTransfer, TransferState};
+use minca_hosting::wallet::{Hash, Receiver};
 use store::WalletContent;
 use testkit::evm_node::{CHAIN_ID, OPERATOR, PAYER};
 

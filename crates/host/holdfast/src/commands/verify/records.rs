@@ -7,8 +7,8 @@ use anyhow::{Result, ensure};
 use backup::{
     FailedObjects, HostBucket, RecordCounts, RecordMode, RecordPass, Records, ReferenceBilling,
 };
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::Policy;
+use billing::document::BucketSecret;
+use billing::policy::Policy;
 use minca_record::content_id::ContentId;
 use serde::Serialize;
 use store::{RecordKind, StoreError};

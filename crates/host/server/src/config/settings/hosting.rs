@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::http::Uri;
+use billing::policy::{DEFAULT_QUOTA_BYTES, MissingAllowlistError, Policy};
 use minca_hosting::description::{NameTooLongError, check_name};
-use minca_hosting::policy::{DEFAULT_QUOTA_BYTES, MissingAllowlistError, Policy};
 use minca_record::did::Did;
 
 use super::Config;

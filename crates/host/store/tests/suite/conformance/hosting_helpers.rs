@@ -1,9 +1,10 @@
 //! Helpers for attaching carry spaces and writing passes. Subscriptions and spaces are identified
 //! by small numbers.
 
+use billing::subscription::Subscription;
+use billing::usage::PassChange;
 use minca_hosting::retention::{Cause, Ending};
-use minca_hosting::review::PassChange;
-use minca_hosting::subscription::{Carry, Subscription};
+use minca_hosting::subscription::Carry;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use rows::VersionRow;

@@ -1,8 +1,10 @@
 //! Ledgers, their balances and their interaction with the sweep.
 
+use billing::ledger::{Entry, Event, LedgerState, Posting, Terms};
+use billing::policy::Policy;
 use futures::future::join_all;
-use minca_hosting::billing::{Entry, Event, LedgerState, Money, Posting, Terms};
-use minca_hosting::policy::{FreeTier, Policy};
+use minca_hosting::billing::Money;
+use minca_hosting::policy::FreeTier;
 use minca_hosting::subscription::SubscriptionId;
 use store::{
     BackupFilter, BackupKind, BackupState, DeletionPermit, Milestone, RecordKey, Store, StoreResult,

@@ -1,6 +1,7 @@
 //! Listing ledgers and reading their stored state.
 
-use minca_hosting::billing::{Entry, Event, LedgerState, Money};
+use billing::ledger::{Entry, Event, LedgerState};
+use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
 use store::{BackupState, RecordKey, RecordKind, Store};
 

@@ -3,7 +3,7 @@
 use std::assert_matches;
 use std::ops::Range;
 
-use minca_hosting::allowances::RecentUsage;
+use billing::allowances::RecentUsage;
 use minca_record::content_id::ContentId;
 use rows::{Batch, VersionRow};
 use store::{Bounded, CarrySpaceState, NewSpace, SMALL_CONSTITUTION_BYTES, SpaceSummary, Store};

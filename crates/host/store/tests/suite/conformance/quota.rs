@@ -1,8 +1,8 @@
 //! Storage usage of carry spaces and their passed spaces, and the effects of exceeding the quota.
 
-use minca_hosting::policy::Policy;
-use minca_hosting::quota::{PassState, RequestedSpace};
-use minca_hosting::subscription::Subscription;
+use billing::policy::Policy;
+use billing::subscription::Subscription;
+use billing::usage::{PassState, RequestedSpace};
 use minca_record::content_id::ContentId;
 use store::{PassTarget, Store, SubscriptionChange, Usage, remaining_quota};
 

@@ -1,7 +1,7 @@
 //! The operations with which a restore handles a page of host records.
 
-use minca_hosting::closing::{Closing, ClosingError};
-use minca_hosting::retention::Clocks;
+use billing::closing::{Closing, ClosingError};
+use billing::time::Clocks;
 use minca_record::content_id::ContentId;
 use store::{
     BackupKind, BackupState, Decision, DecisionContent, DeletionPermit, RecordKey, RecordKind,

@@ -1,6 +1,7 @@
 //! Rebuilding references after a restore, and orphaning the spaces that have none.
 
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use billing::subscription::Subscription;
+use minca_hosting::subscription::SubscriptionId;
 use store::{
     BackedUpSpace, DecisionKey, DeletionPermit, Doubt, NewSpace, PassTarget, SpacesToRestore,
     Store, SubscriptionChange, SuspensionTarget, WriteOutcome,

@@ -3,8 +3,9 @@
 
 use std::assert_matches;
 
+use billing::subscription::Subscription;
 use minca_hosting::pass::pass_key;
-use minca_hosting::subscription::{Carry, Subscription};
+use minca_hosting::subscription::Carry;
 use rows::{Batch, IngestMode, IngestPolicy};
 use store::{DeletionPermit, HostingState, SpacesToRestore, Store, StoreError, SubscriptionChange};
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minca_hosting::references::Reference;
-use minca_hosting::review::PassChange;
+use billing::subscription::Reference;
+use billing::usage::PassChange;
 use minca_record::did::Did;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};

@@ -1,6 +1,6 @@
 //! Reports on spaces, payers and the retention clock, whose wide rows other crates read.
 
-use minca_hosting::allowances::{LimitHits, RecentUsage};
+use billing::allowances::{LimitHits, RecentUsage};
 use rows::{Batch, UnbilledBytes};
 use store::{KeepReason, SpaceCondition, SpaceFacts, StorageRequest, Store, SuspensionTarget};
 

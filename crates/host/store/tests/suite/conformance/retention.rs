@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use billing::subscription::Subscription;
+use billing::usage::PassChange;
 use minca_hosting::retention::{Cause, Ending};
-use minca_hosting::review::PassChange;
-use minca_hosting::subscription::Subscription;
 use store::{DeletionPermit, Doubt, PassTarget, Store, SubscriptionChange, WriteOutcome};
 
 use super::hosting_helpers::{

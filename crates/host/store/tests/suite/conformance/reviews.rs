@@ -1,10 +1,11 @@
 //! The review queue, usage history, quota notices and idle deadlines.
 
-use minca_hosting::policy::{FreeTier, Policy};
-use minca_hosting::quota::PassState;
-use minca_hosting::review::PassChange;
+use billing::policy::Policy;
+use billing::subscription::Subscription;
+use billing::usage::{PassChange, PassState};
+use minca_hosting::policy::FreeTier;
 use minca_hosting::status::QuotaNotice;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use store::{BackupState, DeletionPermit, Store, SubscriptionChange};
 
 use super::hosting_helpers::{

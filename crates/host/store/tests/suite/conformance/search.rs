@@ -1,8 +1,11 @@
 //! The operator's search for subscriptions.
 
-use minca_hosting::billing::{Event, MONTH_SECONDS, Money, Posting};
-use minca_hosting::policy::{FreeTier, Policy, Pricing};
-use minca_hosting::subscription::{State, Subscription, SubscriptionId};
+use billing::ledger::{Event, Posting};
+use billing::policy::Policy;
+use billing::subscription::Subscription;
+use minca_hosting::billing::{MONTH_SECONDS, Money};
+use minca_hosting::policy::{FreeTier, Pricing};
+use minca_hosting::subscription::{State, SubscriptionId};
 use store::{Store, SubscriptionChange, SubscriptionSearch};
 
 use super::hosting_helpers::{account_of, add_pass, attach_and_lease, pass_target};

@@ -1,9 +1,8 @@
 //! The counts and limits of the shared-space limit.
 
-use minca_hosting::policy::Policy;
-use minca_hosting::shared_space_limit::{
-    Activity, CATCH_UP_SECONDS, Reasons, SharedSpaceLimit, Stage,
-};
+use billing::policy::Policy;
+use billing::shared_space_limit::{Activity, CATCH_UP_SECONDS, SharedSpaceLimit, Stage};
+use minca_hosting::status::Reasons;
 use store::UserAction::{self, Read, Remove, Write, WriteHistory};
 use store::{SharedSpaceStatus, Store, UserEvent};
 

@@ -2,9 +2,9 @@
 
 use std::assert_matches;
 
-use minca_hosting::quota::PassState;
-use minca_hosting::references::Reference;
-use minca_hosting::subscription::{JsonText, Subscription, SubscriptionId};
+use billing::subscription::{JsonText, Reference, Subscription};
+use billing::usage::PassState;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{DeletionPermit, Doubt, NewSpace, Store, StoreError, SubscriptionChange, WriteOutcome};
 

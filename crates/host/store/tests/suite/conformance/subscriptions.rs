@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use minca_hosting::policy::Policy;
+use billing::policy::Policy;
+use billing::subscription::{JsonText, ReferenceInvoice, Subscription, UnknownMember};
 use minca_hosting::request::ReplayKey;
-use minca_hosting::subscription::{
-    Carry, JsonText, ReferenceInvoice, State, Subscription, SubscriptionId, UnknownMember,
-};
+use minca_hosting::subscription::{Carry, State, SubscriptionId};
 use minca_record::hash::sha256;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use minca_hosting::references::Reference;
+use billing::subscription::Reference;
 use store::{SpaceReferences, Store, SuspensionTarget};
 
 use super::hosting_helpers::{

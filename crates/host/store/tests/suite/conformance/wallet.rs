@@ -1,8 +1,9 @@
 //! The invoices and transfers of wallet payments.
 
+use billing::wallet::{Invoice, Payee, TokenTransfer, TransferState};
 use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
-use minca_hosting::wallet::{Hash, Invoice, Payee, Receiver, TokenTransfer, TransferState};
+use minca_hosting::wallet::{Hash, Receiver};
 use minca_record::content_id::ContentId;
 use store::{
     BackupState, PendingBackup, RecordKey, Store, WalletCategory, WalletContent, WalletRecord,

@@ -4,10 +4,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use minca_hosting::quota::PassState;
-use minca_hosting::review::PassChange;
+use billing::subscription::Subscription;
+use billing::usage::{PassChange, PassState};
 use minca_hosting::status::QuotaNotice;
-use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileRef};
 use minca_sync::item::Item;

@@ -1,6 +1,6 @@
 //! Connection cuts (see `cuts`) during changes to space references.
 
-use minca_hosting::subscription::Subscription;
+use billing::subscription::Subscription;
 use store::{
     BackedUpSpace, BackupFilter, DeletionPermit, Lease, SpacesToRestore, Store, StoreError,
     SubscriptionChange, SuspensionTarget,
@@ -182,7 +182,7 @@ async fn ending_a_service_is_atomic_when_cut() {
                     return Ok(());
                 };
                 let replaces = Some(subscription.revision);
-                subscription.leave(&minca_hosting::policy::Policy::free(None), 1);
+                subscription.leave(&billing::policy::Policy::free(None), 1);
                 let change = store::SubscriptionChange::new(&subscription, replaces);
                 store.write_subscription(&change).await.map(drop)
             },

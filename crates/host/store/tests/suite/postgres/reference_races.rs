@@ -3,9 +3,9 @@
 
 use std::assert_matches;
 
+use billing::subscription::Subscription;
+use billing::usage::PassChange;
 use futures::future::join_all;
-use minca_hosting::review::PassChange;
-use minca_hosting::subscription::Subscription;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use store::{
@@ -209,10 +209,7 @@ async fn check(store: &Store, lease: &Lease) {
             .map(|references| references.by_subscriptions)
             .unwrap_or_default();
         let carry_references = by_subscriptions.iter().filter(|(reference, _)| {
-            matches!(
-                reference,
-                minca_hosting::references::Reference::CarrySpace(_)
-            )
+            matches!(reference, billing::subscription::Reference::CarrySpace(_))
         });
         assert_eq!(
             carry_references.count(),

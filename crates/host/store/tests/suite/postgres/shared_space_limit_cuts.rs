@@ -1,6 +1,6 @@
 //! Connection cuts (see `cuts`) during the shared-space limit's writes.
 
-use minca_hosting::shared_space_limit::Stage;
+use billing::shared_space_limit::Stage;
 use store::UserAction;
 
 use super::cuts::CutHarness;

@@ -1,6 +1,6 @@
 //! Connection cuts (see `cuts`) during the writes of wallet records.
 
-use minca_hosting::wallet::TransferState;
+use billing::wallet::TransferState;
 use store::{BackupState, WalletRecord};
 
 use super::cuts::CutHarness;

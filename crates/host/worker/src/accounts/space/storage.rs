@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use billing::allowances::CEILING_FACTOR;
+use billing::subscription::MAX_CARRY_SPACE_BYTES;
 use engine::{Principal, StorageGrant, ValidatedVersion};
-use minca_hosting::allowances::{CEILING_FACTOR, Scope};
-use minca_hosting::references::MAX_CARRY_SPACE_BYTES;
+use minca_hosting::allowances::Scope;
 use minca_record::did::Did;
 use minca_record::files::{FileRef, file_refs};
 use store::{AvailableStorage, StorageRequest, StoreError, remaining_quota};

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::DeletionKind;
+use billing::document::BucketSecret;
+use billing::policy::Policy;
+use billing::subscription::Subscription;
 use bucket::ObjectBackend;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::Policy;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::constitution::Constitution;
 use store::postgres::{PostgresOptions, migrate};
 use store::{

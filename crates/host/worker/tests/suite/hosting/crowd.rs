@@ -2,8 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
+use billing::policy::Policy;
 use link::{ConnectionId, ReadPolicy, ToFront, ToWorker};
-use minca_hosting::policy::{FreeTier, Policy};
+use minca_hosting::policy::FreeTier;
 use minca_hosting::subscription::SubscriptionId;
 use testkit::eventually;
 use worker::WorkerConfig;

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use billing::document::BucketSecret;
+use billing::policy::Policy;
+use billing::subscription::Subscription;
 use bucket::ObjectBackend;
 use link::{ConnectionId, ToFront};
 use minca_hosting::constants::PASSES;
-use minca_hosting::document::BucketSecret;
 use minca_hosting::pass::{pass_body, pass_key};
-use minca_hosting::policy::Policy;
-use minca_hosting::subscription::{Carry, Subscription, SubscriptionId};
+use minca_hosting::subscription::{Carry, SubscriptionId};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use billing::policy::Policy;
 use engine::EngineConfig;
 use minca_hosting::pass::{pass_body, pass_key};
-use minca_hosting::policy::{FreeTier, Policy};
+use minca_hosting::policy::FreeTier;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::{HostBucket, scrub_space};
+use billing::usage::PassChange;
 use bucket::BucketError;
-use minca_hosting::review::PassChange;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use minca_record::record_key::owned_key;

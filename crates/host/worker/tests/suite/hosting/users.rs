@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use billing::document::BucketSecret;
+use billing::policy::Policy;
+use billing::shared_space_limit::day_of;
 use clock::unix_seconds;
-use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::{FreeTier, Policy};
-use minca_hosting::shared_space_limit::day_of;
+use minca_hosting::policy::FreeTier;
 use minca_record::constitution::Constitution;
 use minca_record::json::Object;
 use store::Holder;

@@ -9,7 +9,7 @@ use std::fs;
 use std::sync::atomic::Ordering;
 
 use backup::HostBucket;
-use minca_hosting::document::BucketSecret;
+use billing::document::BucketSecret;
 use testkit::flaky_bucket::PutFault;
 use testkit::signer::{Draft, key, version_id};
 use testkit::{eventually, eventually_eq};

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
+use billing::standing::ServiceState;
 use control_plane::wording::{FormatMoney, FormatNumber};
 use minca_hosting::billing::Money;
-use minca_hosting::standing::ServiceState;
 use minca_hosting::subscription::SubscriptionId;
 use serde_json::Value;
 

@@ -1,7 +1,7 @@
 //! Uses the page that a confirmed address can ask for, and compares it with what staff see.
 
+use billing::standing::ServiceState;
 use control_plane::wording::{FormatMoney, FormatNumber};
-use minca_hosting::standing::ServiceState;
 use serde_json::Value;
 
 use super::super::inbox::quoted_dollars;

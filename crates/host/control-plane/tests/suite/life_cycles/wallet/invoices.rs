@@ -1,7 +1,7 @@
 //! Asking for an invoice and paying it, beside other payers and strangers.
 
+use billing::wallet::{Invoice, Payee};
 use minca_hosting::billing::Money;
-use minca_hosting::wallet::{Invoice, Payee};
 use store::WalletContent;
 use testkit::flaky_bucket::PutFault;
 

@@ -7,8 +7,8 @@ mod limits;
 mod once;
 mod unmatched;
 
+use billing::ledger::Event;
 use control_plane::billing::wallet::{ChainScan, ScanStatus, WalletError};
-use minca_hosting::billing::Event;
 use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::Receiver;
 use minca_record::content_id::ContentId;

@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
+use billing::migration::spent_payment;
 use control_plane::billing::wallet::Transfers;
 use futures::TryStreamExt;
 use minca_hosting::billing::Money;
-use minca_hosting::migration::spent_payment;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use store::{BackupState, Middleware, Next, Operation, StoreError, StoreResult, WalletCategory};

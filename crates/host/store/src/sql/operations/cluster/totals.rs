@@ -1,6 +1,6 @@
 //! The totals over all spaces and subscriptions, and the sizes of the host's backlogs.
 
-use minca_hosting::policy::Policy;
+use billing::policy::Policy;
 
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;

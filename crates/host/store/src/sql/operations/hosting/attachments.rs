@@ -10,7 +10,8 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use billing::subscription::Subscription;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 

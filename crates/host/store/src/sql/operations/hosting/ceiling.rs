@@ -6,8 +6,9 @@
 
 use std::collections::BTreeSet;
 
+use billing::subscription::Subscription;
 use minca_hosting::limits_report::StorageReport;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileRef};
 use store_macros::operation;

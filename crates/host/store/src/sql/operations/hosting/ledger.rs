@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use minca_hosting::billing::{Entry, LedgerState, Posting, Terms};
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use billing::ledger::{Entry, LedgerState, Posting, Terms};
+use billing::subscription::Subscription;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use serde::Serialize;
 use store_macros::operation;
@@ -71,7 +72,7 @@ pub(crate) const BALANCE_PAGE: &str =
 pub(crate) const BY_NAME: &str = "SELECT entry FROM ledger_entries WHERE id = $1 AND name = $2";
 
 /// Append-only ledgers (08 §18). Every write also updates the subscription's
-/// [`ledger`](minca_hosting::subscription::Subscription::ledger) state.
+/// [`ledger`](billing::subscription::Subscription::ledger) state.
 impl Store {
     /// Atomically appends to a subscription's ledger: an entry for the billing `terms` if they
     /// change what the subscription is charged, and an entry for each of `postings` whose key the

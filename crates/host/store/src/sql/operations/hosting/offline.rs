@@ -1,7 +1,7 @@
 //! The time that stored spaces were offline, and its payment (08 §18).
 
-use minca_hosting::billing::Posting;
-use minca_hosting::offline::OfflineSpace;
+use billing::ledger::Posting;
+use billing::usage::OfflineSpace;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store_macros::operation;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use billing::retention::Retention;
+use billing::subscription::Subscription;
 use minca_hosting::constants::{LINKS, PASSES};
 use minca_hosting::link::{HostedLink, MAX_LINKS};
-use minca_hosting::retention::Retention;
-use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH};

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use minca_hosting::allowances::{LimitHits, RecentUsage};
+use billing::allowances::{LimitHits, RecentUsage};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store_macros::operation;

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use minca_hosting::quota::{PassState, RequestedSpace};
+use billing::usage::{PassChange, PassState, RequestedSpace};
 use minca_hosting::retention::{Cause, Ending};
-use minca_hosting::review::PassChange;
 use minca_hosting::status::QuotaNotice;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;

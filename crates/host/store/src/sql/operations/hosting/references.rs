@@ -10,11 +10,11 @@
 //! space is *unclaimed* until a subscription references it. A *withheld* pass and the references of
 //! a *paused* carry space host nothing, but retain their spaces until the sweep releases them.
 //!
-//! [`Subscription::referrer_id`]: minca_hosting::subscription::Subscription::referrer_id
+//! [`Subscription::referrer_id`]: billing::subscription::Subscription::referrer_id
 
 use std::collections::HashMap;
 
-use minca_hosting::references::Reference;
+use billing::subscription::Reference;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store_macros::operation;

@@ -2,9 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use minca_hosting::shared_space_limit::{
-    Activity, CATCH_UP_SECONDS, Reasons, SharedSpaceLimit, Stage, day_of,
-};
+use billing::shared_space_limit::{Activity, CATCH_UP_SECONDS, SharedSpaceLimit, Stage, day_of};
+use minca_hosting::status::Reasons;
 use minca_record::content_id::ContentId;
 use store_macros::operation;
 

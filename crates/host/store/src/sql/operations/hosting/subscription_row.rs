@@ -1,7 +1,7 @@
 //! The mapping between a [`Subscription`] and its row.
 
-use minca_hosting::lifecycle::Lifecycle;
-use minca_hosting::subscription::{Carry, JsonText, ReferenceInvoice, Subscription, UnknownMember};
+use billing::subscription::{JsonText, Lifecycle, ReferenceInvoice, Subscription, UnknownMember};
+use minca_hosting::subscription::Carry;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 
+use billing::subscription::Subscription;
 use minca_hosting::request::ReplayKey;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;

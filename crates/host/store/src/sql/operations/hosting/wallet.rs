@@ -1,8 +1,9 @@
 //! The invoices, transfers and scan checkpoints of wallet payments.
 
+use billing::wallet::TokenTransfer;
 use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
-use minca_hosting::wallet::{Hash, Receiver, TokenTransfer};
+use minca_hosting::wallet::{Hash, Receiver};
 use minca_record::content_id::ContentId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

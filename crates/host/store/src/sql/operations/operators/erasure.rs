@@ -6,7 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use billing::subscription::Subscription;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store_macros::operation;
 

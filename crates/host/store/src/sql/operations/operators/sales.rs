@@ -1,8 +1,8 @@
 //! The decisions on what the host sells, and to whom.
 
-use minca_hosting::closing::{Closing, ClosingError};
-use minca_hosting::commitments::Commitments;
-use minca_hosting::policy::SharedPolicy;
+use billing::closing::{Closing, ClosingError};
+use billing::commitments::Commitments;
+use billing::shared_policy::SharedPolicy;
 use store_macros::operation;
 
 use super::decisions;

@@ -5,7 +5,7 @@
 //! `$4` is the current time, `$5` is when the host began to charge, and `$6` is whether accounts
 //! have a free tier.
 
-use minca_hosting::policy::Policy;
+use billing::policy::Policy;
 use minca_hosting::subscription::{State, SubscriptionId};
 use minca_record::content_id::ContentId;
 

@@ -8,11 +8,14 @@ mod upload_memory;
 
 use std::time::Duration;
 
-use minca_hosting::allowances::{RecentUsage, Scope, Traffic};
+use billing::allowances::RecentUsage;
+use billing::policy::Policy;
+use billing::subscription::Subscription;
+use minca_hosting::allowances::{Scope, Traffic};
 use minca_hosting::billing::Money;
 use minca_hosting::limits_report::LimitWarning;
-use minca_hosting::policy::{FreeTier, Policy, Pricing};
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::policy::{FreeTier, Pricing};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::constitution::Constitution;
 use minca_record::derive::SpaceKey;
 use minca_record::json::Object;

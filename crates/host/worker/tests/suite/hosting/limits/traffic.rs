@@ -1,10 +1,9 @@
 //! Beyond an allowance, traffic is slowed and sockets stay open. Nobody uses up another's
 //! allowance.
 
+use billing::subscription::{Pool, Subscription};
 use minca_hosting::allowances::{Scope, Traffic};
 use minca_hosting::limits_report::LimitWarning;
-use minca_hosting::pool::Pool;
-use minca_hosting::subscription::Subscription;
 use minca_record::files::{FileId, FileRef};
 use minca_sync::message::{Message, PartSelection, write_want_file};
 use store::SubscriptionChange;

@@ -1,0 +1,516 @@
+//! The sentences for a [`Standing`] and its notices. Pages, mails and commands print these, and
+//! word no state themselves. Each `date` parameter formats a time in Unix seconds.
+
+use minca_hosting::billing::Money;
+use minca_hosting::retention::{Cause, Ending, Notice};
+use minca_hosting::subscription::{State, SubscriptionId};
+use minca_hosting::wording::describe_closing;
+
+use crate::reader::Reader;
+use crate::reminder::{LowBalance, Outcome, Reminder, Urgency};
+use crate::schedule::ClosingNews;
+use crate::standing::{Cancellation, ServiceState, Standing};
+
+/// What a suspension means for a subscription.
+pub const SUSPENSION: &str = "The subscription or its account is suspended, and a payment would \
+    not change that. Nothing is deleted or charged to the balance meanwhile, but any monthly \
+    payment continues.";
+
+/// What closed sign-ups mean.
+pub const CLOSED: &str = "This host takes no new customers.";
+
+/// What a private host tells a payer whose account it does not know yet.
+pub const ADMISSION: &str = "This host is private: it hosts nothing until its operator has admitted \
+    your account, and a payment does not admit you.";
+
+/// How the user of an app gets onto a private host.
+pub const HOW_TO_ASK: &str = "To ask for admission, open your account home, choose Copy ID in the \
+    menu under your name, and send that ID to the operator. Reload the home a minute after you are \
+    admitted.";
+
+/// What the pages of a host with inclusive prices say.
+pub const TAX_INCLUDED: &str = "Prices include any tax.";
+
+const PENDING: &str = "It counts once it has settled, which can take several days, and the host \
+    keeps the data meanwhile. If it is yours, do not make it again.";
+
+const GRACE: &str = "The paid time has run out. Hosting continues for a while, on credit that the \
+    next payment settles.";
+
+const MOVE: &str = "To keep the data online, add another host in your app, and let a device that \
+    has all of it sync.";
+
+const UPLOAD_AGAIN: &str =
+    "A device that still has the data can upload it again once a subscription hosts it.";
+
+/// Says that all of a subscription's data was deleted at `at`.
+pub fn describe_deletion(at: u64, date: impl Fn(u64) -> String) -> String {
+    format!(
+        "The host's copy of the data was deleted on {}, and a payment does not bring it back. A \
+         device that has the data can upload it again: add this host in the app.",
+        date(at)
+    )
+}
+
+/// Refuses a newcomer while sign-ups are closed. `contact` is the operator's address, or empty.
+pub fn describe_closure(id: &SubscriptionId, contact: &str) -> String {
+    let action = match contact {
+        "" => "contact them".to_owned(),
+        contact => format!("write to {contact}"),
+    };
+    format!(
+        "this host takes no new customers, but its staff can still credit a subscription: {action} \
+         and give {id} as yours"
+    )
+}
+
+fn describe_amount_due(amount: Money) -> String {
+    format!(
+        "A payment of at least ${amount} brings the data back online on any day until its deletion. \
+         That amount includes the storage while the data is offline."
+    )
+}
+
+impl ServiceState {
+    /// Names the state for the subscriber.
+    pub fn describe(self) -> &'static str {
+        match self {
+            ServiceState::Active => "In service",
+            ServiceState::PartlyOffline => "Some spaces are offline",
+            ServiceState::Grace => "In service, on credit",
+            ServiceState::Lapsed => "Not paid for",
+            ServiceState::Left => "You have left this host",
+            ServiceState::Stopped => "Stopped",
+            ServiceState::Suspended => "Suspended",
+            ServiceState::Unused => "Not used yet",
+            ServiceState::Deleted => "The data is deleted",
+        }
+    }
+}
+
+impl ClosingNews {
+    /// Says what the change means for a subscriber.
+    pub fn describe(self, date: impl Fn(u64) -> String) -> String {
+        match self {
+            ClosingNews::Closes(at) => format!(
+                "{} Any monthly payment is paused, and is cancelled on that day. Ask the host's \
+                 operator about any money that is left in the balance.",
+                describe_closing(at, date)
+            ),
+            ClosingNews::Withdrawn => "This host stays open after all. Its usual prices apply \
+                again, and a monthly payment resumes unless it was cancelled."
+                .to_owned(),
+        }
+    }
+}
+
+impl Standing {
+    /// Names the state for the subscriber.
+    pub fn describe_state(&self) -> &'static str {
+        match self.state {
+            ServiceState::Lapsed if !self.is_selling => "The host has closed",
+            state => state.describe(),
+        }
+    }
+
+    /// Says that a payment is under way, if one is.
+    pub fn describe_pending(&self) -> Option<String> {
+        if self.is_payment_awaited {
+            return Some(format!("A payment is on its way. {PENDING}"));
+        }
+        (self.pending > Money::ZERO)
+            .then(|| format!("A payment of ${} is on its way. {PENDING}", self.pending))
+    }
+
+    /// Says why the subscription hosts nothing, if it is suspended or its service has ended.
+    pub fn describe_obstacle(&self, date: impl Fn(u64) -> String) -> Option<String> {
+        if self.state == ServiceState::Suspended {
+            return Some(SUSPENSION.to_owned());
+        }
+        self.ending.map(|ending| self.describe_end(ending, date))
+    }
+
+    /// Tells staff why the subscription is not in service or soon will not be, and what helps.
+    pub fn describe_for_staff(&self, date: impl Fn(u64) -> String) -> Option<String> {
+        if let Some(obstacle) = self.describe_obstacle(&date) {
+            let remedy = match self.ending.map(|ending| ending.cause) {
+                None => "",
+                Some(_) if self.state == ServiceState::Suspended => {
+                    " Its service has also ended, so lifting the suspension is not enough."
+                }
+                Some(Cause::Left) => " The user can add the host in the app again.",
+                Some(Cause::Closed) => " Hosting resumes only if the host postpones its closing.",
+                Some(_) if self.is_payable => " Hosting resumes when the user pays.",
+                Some(_) => " Hosting resumes only once the host admits the subscriber.",
+            };
+            return Some(obstacle + remedy);
+        }
+        if let Some(at) = self.deleted_at {
+            return Some(describe_deletion(at, date));
+        }
+
+        let text = match (self.payment_state, self.id) {
+            (State::Lapsed | State::None, _) => {
+                "The subscription is not paid for. Hosting begins when the user pays."
+            }
+            (_, SubscriptionId::Account(_)) if !self.is_attached => {
+                "No app has added a space to this subscription. The user must add this host in the app."
+            }
+            (_, SubscriptionId::Space(_)) if !self.is_attached => {
+                "The space's pass has not been submitted. A member must add this host to the space."
+            }
+            (State::Grace, _) => GRACE,
+            (State::Active, _) => return None,
+        };
+        Some(text.to_owned())
+    }
+
+    /// Tells a subscriber without a notice what becomes of the data.
+    pub fn describe_outlook(&self, date: impl Fn(u64) -> String) -> String {
+        let days = self.retention_days;
+        let kept = format!(
+            "kept for at least {days} day{}",
+            if days == 1 { "" } else { "s" }
+        );
+        match (self.deleted_at, self.expected_end) {
+            _ if self.state == ServiceState::Suspended && self.reader == Reader::Subscriber => {
+                SUSPENSION.to_owned()
+            }
+            (Some(at), _) => describe_deletion(at, date),
+            _ if !self.is_selling && !self.is_attached => {
+                "The host has no data of this subscription.".to_owned()
+            }
+            (None, Some(at)) => format!(
+                "Without a further payment, hosting is expected to end on {}. The data is then \
+                 {kept}, and we will send you the deletion date.",
+                date(at)
+            ),
+            (None, None) => format!(
+                "No deletion date is set. If hosting ends, the data is {kept}, and we will send you \
+                 both dates."
+            ),
+        }
+    }
+
+    /// The earliest dates of the notices without their causes, for a payer who may be a stranger.
+    pub fn describe_dates(&self, date: impl Fn(u64) -> String) -> Option<String> {
+        let offline_at = self.offline_at()?;
+        Some(format!(
+            "Hosting {} on {}. The data is kept until {}.",
+            ends(offline_at, self.now),
+            date(offline_at),
+            date(self.delete_at()?)
+        ))
+    }
+
+    /// A sentence that asks for the amount that is due, if one is.
+    pub fn describe_amount_due(&self) -> Option<String> {
+        self.amount_due.map(describe_amount_due)
+    }
+
+    /// Sentences about [`Standing::deleted_spaces`], if there are any.
+    pub fn describe_deleted_spaces(&self) -> Option<String> {
+        let spaces = match self.deleted_spaces.len() {
+            0 => return None,
+            1 => "one space".to_owned(),
+            count => format!("{count} spaces"),
+        };
+
+        Some(format!(
+            "The host has deleted its copy of {spaces}, and a payment does not bring that data back. \
+             {UPLOAD_AGAIN}"
+        ))
+    }
+
+    /// The cause and the dates of one of the notices.
+    pub fn describe_notice(&self, notice: &Notice, date: impl Fn(u64) -> String) -> String {
+        let event = self.describe_end(notice.ending(), &date);
+        format!("{event} {}", notice.describe_retention(date))
+    }
+
+    /// Like [`Standing::describe_notice`], but also says if another subscriber hosts the data.
+    pub fn describe_notice_for_staff(
+        &self,
+        notice: &Notice,
+        date: impl Fn(u64) -> String,
+    ) -> String {
+        if !self.kept_by_others.contains(notice) {
+            return self.describe_notice(notice, date);
+        }
+
+        let event = self.describe_end(notice.ending(), date);
+        format!("{event} Nothing is deleted while another subscriber hosts that data.")
+    }
+
+    /// Tells a subscriber the cause and the dates of one of the notices, then its `spaces`, and how
+    /// to keep the data. `space_amount` is the payment to a space's own subscription that brings it
+    /// back from the shared-space limit.
+    pub fn describe_with_remedy(
+        &self,
+        notice: &Notice,
+        spaces: &str,
+        space_amount: Option<Money>,
+        date: impl Fn(u64) -> String,
+    ) -> String {
+        if self.reader == Reader::Payer {
+            return self.describe_for_payer(notice, date);
+        }
+
+        let remedy = self.describe_remedy(notice, space_amount, &date);
+        format!("{}{spaces} {remedy}", self.describe_notice(notice, &date))
+    }
+
+    /// The dates of one of the notices without its cause, and whether a payment helps.
+    fn describe_for_payer(&self, notice: &Notice, date: impl Fn(u64) -> String) -> String {
+        let service = if notice.cause.affects_all_spaces() {
+            "Hosting"
+        } else {
+            "Hosting of some of the data"
+        };
+        let offline_at = match notice.cause {
+            Cause::Idle => notice.delete_at,
+            _ => notice.ends_at,
+        };
+
+        let remedy = match self.amount_due {
+            _ if !notice.cause.is_undone_by_payment() || !self.is_payable => {
+                "A payment to the account does not change that. Its owner can ask the host's \
+                 operator what does."
+                    .to_owned()
+            }
+            _ if offline_at > self.now => {
+                format!(
+                    "To keep everything online, pay before {}.",
+                    date(offline_at)
+                )
+            }
+            Some(amount) => describe_amount_due(amount),
+            None => format!(
+                "A payment by {} brings the data back online.",
+                date(notice.delete_at)
+            ),
+        };
+        format!(
+            "{service} {} on {}. {} {remedy}",
+            ends(offline_at, self.now),
+            date(offline_at),
+            notice.describe_retention(&date)
+        )
+    }
+
+    fn describe_remedy(
+        &self,
+        notice: &Notice,
+        space_amount: Option<Money>,
+        date: impl Fn(u64) -> String,
+    ) -> String {
+        let has_ended = notice.ends_at <= self.now;
+        let end = date(notice.ends_at);
+        let amount = match notice.cause {
+            Cause::SharedSpaceLimit => space_amount,
+            _ => self.amount_due.filter(|_| self.is_payable),
+        };
+        let payment = match amount {
+            Some(amount) => describe_amount_due(amount),
+            None => format!(
+                "A payment by {} brings the data back online.",
+                date(notice.delete_at)
+            ),
+        };
+
+        let cancellation = match self.cancellation {
+            Cancellation::Pending => {
+                "The host has not cancelled your monthly payment yet, so it may still be collected."
+            }
+            Cancellation::Restarted => {
+                "Only a monthly payment that you started after leaving continues."
+            }
+            Cancellation::Complete => "Any monthly payment is cancelled.",
+        };
+        let charge = match (self.has_prices, has_ended) {
+            (false, _) => "",
+            (true, false) => " After that day, a payment must also cover the time offline.",
+            (true, true) => {
+                " Unless the data fits into a free quota, its time offline is then charged."
+            }
+        };
+
+        let charge = if self.is_selling { charge } else { "" };
+
+        match notice.cause {
+            Cause::Closed if has_ended => {
+                "To get a copy before that, contact the host's operator.".to_owned()
+            }
+            Cause::Closed => MOVE.to_owned(),
+            Cause::Left if !self.is_selling && !self.has_host_ended => format!(
+                "{cancellation} To get the data back before the host closes, add this host in your \
+                 app again, or contact its operator."
+            ),
+            cause if cause.is_undone_by_payment() && !self.is_payable => {
+                "A payment would not change that. Please contact the host's operator.".to_owned()
+            }
+            Cause::Lapsed | Cause::Quota if has_ended => payment,
+            Cause::Lapsed => format!("To keep everything online, pay before {end}.{charge}"),
+            Cause::Quota => {
+                format!("To keep everything online, pay or remove some data before {end}.{charge}")
+            }
+            Cause::Left if amount.is_some() => format!(
+                "{cancellation} To keep the data here, add this host in your app again. That is \
+                 enough while the balance covers the time offline. {payment}"
+            ),
+            Cause::Left => format!(
+                "{cancellation} To keep the data here, add this host in your app \
+                 again. Without a device, a new payment has the same effect.{charge}"
+            ),
+            Cause::NotAllowed => "To keep the data here, contact the host's operator.".to_owned(),
+            Cause::Idle => "To keep the account, open your app and let it sync once.".to_owned(),
+            Cause::SharedSpaceLimit if self.kept_by_others.contains(notice) => {
+                "The space is still online for now, although it has no paid time of its own. To keep \
+                 it online, any member can pay for the space in its hosting settings."
+                    .to_owned()
+            }
+            Cause::SharedSpaceLimit if has_ended => {
+                format!("Any member can pay for the space in its hosting settings. {payment}")
+            }
+            Cause::SharedSpaceLimit => format!(
+                "To keep it online, any member can pay for the space in its hosting settings before \
+                 {end}.{charge}"
+            ),
+            Cause::Removed => {
+                "If this is a mistake, ask a member to host the space and invite you again."
+                    .to_owned()
+            }
+            Cause::PassDeleted if amount.is_some() => {
+                format!("You may have joined it again. {payment}")
+            }
+            Cause::PassDeleted => {
+                format!("If you did not mean to leave the space, join it again.{charge}")
+            }
+        }
+    }
+
+    /// Warns a payer if money for this subscription does not keep the data of `notice`.
+    pub fn describe_futile_payment(&self, notice: &Notice) -> Option<&'static str> {
+        match notice.cause {
+            Cause::SharedSpaceLimit => {
+                Some("Pay for that space in its own hosting settings, not here.")
+            }
+            Cause::PassDeleted if self.amount_due.is_some() => None,
+            Cause::Removed | Cause::PassDeleted => Some("A payment does not change that."),
+            _ => None,
+        }
+    }
+
+    fn describe_end(&self, ending: Ending, date: impl Fn(u64) -> String) -> String {
+        if ending.cause == Cause::Lapsed && ending.at <= self.now && self.is_disputed {
+            let end = date(ending.at);
+            return format!(
+                "Hosting ended on {end}, because a payment was disputed with the bank."
+            );
+        }
+        ending.describe(self.now, date)
+    }
+}
+
+impl Reminder {
+    /// One line with the most urgent news from the host named `host`.
+    pub fn headline(&self, host: &str, date: impl Fn(u64) -> String) -> String {
+        let is_urgent = matches!(self.notice, Some((_, Urgency::Ended | Urgency::Final)));
+        let outcome = self.outcome.filter(|_| !is_urgent);
+
+        match (self.notice, self.balance) {
+            _ if let Some(ClosingNews::Closes(at)) = self.closing => {
+                format!("{host} closes down on {}", date(at))
+            }
+            _ if self.closing.is_some() && !is_urgent => format!("{host} stays open"),
+            _ if outcome == Some(Outcome::Resumed) => format!("Your hosting at {host} has resumed"),
+            _ if outcome == Some(Outcome::Deleted) => {
+                format!("{host} has deleted data that it kept for you")
+            }
+            (Some((notice, urgency)), _) => notice_headline(&notice, urgency, host, date),
+            _ if self.has_cancellation => format!("Your monthly payment to {host} is cancelled"),
+            _ if self.has_new_address => format!("Your account at {host} has a new email address"),
+            _ if self.failed_payment.is_some() => format!("Your payment to {host} has failed"),
+            _ if self.is_payment_short => {
+                format!("Your payment to {host} has not brought your data back online")
+            }
+            _ if self.is_renewal_paused => format!("Your monthly payment to {host} is paused"),
+            _ if self.is_renewal_failing => format!("Your monthly payment to {host} has failed"),
+            _ if self.is_full => format!("Some of your changes are not stored at {host}"),
+            _ if self.is_slowed => format!("Your sync at {host} has been slowed"),
+            (None, Some(LowBalance::RunsOut(at))) => {
+                format!("Your paid time at {host} runs out on {}", date(at))
+            }
+            (None, Some(LowBalance::FreePlan(_))) => {
+                format!("You are back on the free plan at {host}")
+            }
+            (None, None) if let Some(rise) = self.rise => {
+                format!("Your hosting at {host} changes on {}", date(rise.at))
+            }
+            (None, _) => format!("Your paid time at {host} has run out"),
+        }
+    }
+}
+
+impl Outcome {
+    /// Says what has become of the data.
+    pub fn describe(self) -> String {
+        match self {
+            Outcome::Resumed => "Hosting has resumed. The data is online again, and the deletion \
+                date that we announced no longer applies."
+                .to_owned(),
+            Outcome::Deleted => format!(
+                "The deletion date that we announced has passed, and the host has deleted its copy \
+                 of that data, unless another subscription hosts it. {UPLOAD_AGAIN}"
+            ),
+        }
+    }
+}
+
+impl LowBalance {
+    /// Says when the paid time runs out, or what has followed it.
+    pub fn describe(self, date: impl Fn(u64) -> String) -> String {
+        match self {
+            LowBalance::RunsOut(at) => format!(
+                "The paid time is expected to run out on {}. This estimate changes with the amount \
+                 of data.",
+                date(at)
+            ),
+            LowBalance::Grace => GRACE.to_owned(),
+            LowBalance::FreePlan(since) => format!(
+                "The paid time ran out on {}, and your account is back on the free plan, which has \
+                 a storage limit.",
+                date(since)
+            ),
+        }
+    }
+}
+
+fn ends(at: u64, now: u64) -> &'static str {
+    if at > now { "ends" } else { "ended" }
+}
+
+fn notice_headline(
+    notice: &Notice,
+    urgency: Urgency,
+    host: &str,
+    date: impl Fn(u64) -> String,
+) -> String {
+    let deletion = date(notice.delete_at);
+    let service = if notice.cause.affects_all_spaces() {
+        "Your hosting"
+    } else {
+        "Hosting of some of your data"
+    };
+
+    match (urgency, notice.cause) {
+        (Urgency::Final, _) => format!("Last reminder: {host} deletes data after {deletion}"),
+        (_, Cause::Idle) => {
+            format!("Your unused account at {host} is deleted after {deletion}")
+        }
+        (Urgency::Ended, _) => {
+            format!("{service} at {host} has ended; the data is kept until {deletion}")
+        }
+        _ => format!("{service} at {host} ends on {}", date(notice.ends_at)),
+    }
+}

@@ -1,0 +1,71 @@
+//! Random life cycles of one customer on one host, without a database or HTTP.
+//!
+//! `database` stands in for the store, `host` for the leader's jobs, and `events` for the customer,
+//! the operator and the clock. `checks` has the invariants. `FIRST_SEED` repeats a failure.
+
+mod checks;
+mod database;
+mod events;
+mod host;
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use host::Host;
+
+const HOUR: u64 = 3_600;
+const DAY: u64 = 24 * HOUR;
+const START: u64 = 1_790_000_000;
+const GB: u64 = 1_000_000_000;
+
+/// Runs `count` life cycles, and returns how often each thing happened.
+fn simulate(count: usize) -> BTreeMap<&'static str, u64> {
+    let first = std::env::var("FIRST_SEED").map_or(0, |seed| seed.parse().unwrap());
+    let mut counts = BTreeMap::new();
+    let mut failed = Vec::new();
+    for seed in (first..).take(count) {
+        let mut host = Host::new(seed);
+        // Continue after a failure, so that one run shows whether the others have the same cause.
+        if catch_unwind(AssertUnwindSafe(|| host.live())).is_err() {
+            failed.push(seed);
+        }
+        for (_, what) in &host.history {
+            *counts.entry(*what).or_default() += 1;
+        }
+    }
+    println!("{count} life cycles: {counts:?}");
+    assert!(failed.is_empty(), "failed seeds: {failed:?}");
+    counts
+}
+
+#[test]
+fn fifty_life_cycles_keep_money_and_data() {
+    let counts = simulate(50);
+    assert!(counts["lapse"] > 10 && counts["deletion"] > 10);
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_thousand_life_cycles_keep_money_and_data() {
+    let counts = simulate(testkit::sample_or_all(1_000, 20_000));
+    for what in [
+        "lapse",
+        "lapse on its date",
+        "return",
+        "charge for time offline",
+        "withheld space",
+        "released space",
+        "deletion",
+        "deletion after a warning",
+        "postponed deletion",
+        "second key",
+        "rise",
+        "closed",
+        "withdrawn closing",
+        "paused payment",
+        "cancelled payment",
+        "crash",
+    ] {
+        assert!(counts.contains_key(what), "never reached: {what}");
+    }
+}
