@@ -103,7 +103,7 @@ impl LeftOut {
         let rules = scan.effective_rules().into_keys();
         let local = rules.filter(|rule| is_local_ignore_file(&rule.file));
         let mut left_out = LeftOut {
-            local_files: local.map(|rule| rule.source()).collect(),
+            local_files: local.map(|rule| scan.source(&rule)).collect(),
             ..LeftOut::default()
         };
         for ignored in scan
@@ -407,7 +407,7 @@ fn describe_rules(scan: &Scan<'_>) -> Vec<String> {
     rules
         .map(|(rule, paths)| {
             let paths = list_some(&paths, MAX_LEFT_OUT_LISTED);
-            format!("{:?} in {}: {paths}", rule.line, rule.source())
+            format!("{:?} in {}: {paths}", rule.line, scan.source(&rule))
         })
         .collect()
 }

@@ -5,6 +5,7 @@
 //! index, base         the version that the files show
 //! ignore-rules        the kept rules, the held paths, and the paths that `unignore` has included
 //! emptied             what was ignored in the directories that have gone with their `.gitignore`
+//! global-excludes     where git last said that the global excludes are
 //! postponed           the renames that the last checkout could not do
 //! restrictions        the private modes that a checkout has set, and may therefore lift
 //! excluded            the directories that this device leaves out

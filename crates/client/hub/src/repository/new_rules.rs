@@ -45,7 +45,7 @@ pub(crate) fn announce_new_rules(
     for (rule, paths) in &rules {
         let RuleName { file, line } = rule;
         let source = if is_local_ignore_file(file) {
-            let file = rule.source();
+            let file = scan.source(rule);
             format!("in {file} (only on this device: a rule in .hubignore covers the others too)")
         } else {
             let edits = projection.get(file).and_then(|file| edits.get(&file.node));

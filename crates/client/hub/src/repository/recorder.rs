@@ -90,7 +90,7 @@ impl Recorder<'_> {
                 "the rule {:?} in {} matches tracked paths, which are still synced: {}. To stop syncing a path, \
                  run a command such as `hub rm --cached {}` in the top directory{alternative}",
                 rule.line,
-                rule.source(),
+                scan.source(&rule),
                 list_files(&paths),
                 path_word(first)
             ));

@@ -14,7 +14,7 @@ use super::pacer::{Decisions, Pacer};
 use super::reporter::{Reporter, Task};
 use crate::repository::{Login, RecordOptions, Recording, Repository, UnstablePathError};
 use crate::space::SpaceError;
-use crate::worktree::{Scope, SkipReason, SkippedPath};
+use crate::worktree::{Flaw, GIT_CACHE_TIME, Scope, SkipReason, SkippedPath};
 
 /// The longest time for which a checkout waits for local changes to be recorded.
 const MAX_RECORD_WAIT: Duration = Duration::from_secs(6);
@@ -244,7 +244,13 @@ impl Recorder {
         ];
         let due_at = timers.into_iter().flatten().min();
         let scope = std::mem::take(&mut recording.next_scope);
-        self.monitor.scanned(scope, due_at);
+        // No event says that git answers again.
+        let unlocated = SkipReason::UnusableRules(Flaw::Unlocated);
+        let awaits_git = recording.skipped.iter().any(|at| at.reason == unlocated);
+        let pause = GIT_CACHE_TIME + started.elapsed();
+        let git_check = awaits_git.then(|| Instant::now() + pause);
+        let next_scan = due_at.into_iter().chain(git_check).min();
+        self.monitor.scanned(scope, next_scan);
         if !recording.is_partial {
             let files = repository.index().files().count();
             self.monitor.schedule_full_scan(files);

@@ -9,6 +9,7 @@ use hub_core::{Projection, sibling_original};
 
 use super::Privacy;
 use super::editors::is_editor_file;
+use super::files::anchor_of;
 use super::holds::Kind;
 use crate::worktree::changes::{Authorship, Cause, Change, Changes};
 use crate::worktree::index::Entry;
@@ -64,7 +65,9 @@ impl Privacy<'_> {
         let entries = changes.iter().filter_map(Change::arrival);
         let parents = entries.flat_map(|entry| ancestors(split(&entry.path).0));
         // A look at a name can make a disk that folds case refuse a rename to it.
-        self.discover(parents.filter(|path| old.find_directory(path).is_some()));
+        let parents = parents.filter(|path| old.find_directory(path).is_some());
+        let has_arrival = changes.iter().any(|change| change.arrival().is_some());
+        self.refresh(parents.chain(has_arrival.then_some("")));
 
         let arrivals = changes.iter().filter_map(|change| {
             let entry = change.arrival()?;
@@ -125,9 +128,13 @@ impl Privacy<'_> {
             let node = original.unwrap_or(arrival.entry.node);
             // As in a clone, a file and its rule may arrive together. The history has their order.
             let is_ignored = self.verdicts(path, false).any(|verdict| {
-                let rules = index.blob_at(&verdict.name.file);
-                arrival.was_ignored
-                    || rules.is_none_or(|rules| authorship.is_created_after(node, rules))
+                // Global excludes arrive with a project's `.gitignore`, but have no history. What
+                // this account has recorded despite them keeps syncing.
+                let anchor = anchor_of(&verdict.name.file);
+                let is_exempt = anchor.is_some() && authorship.is_own_creation(node);
+                let rules = index.blob_at(&anchor.unwrap_or(verdict.name.file));
+                let is_later = || rules.is_none_or(|rules| authorship.is_created_after(node, rules));
+                arrival.was_ignored || (!is_exempt && is_later())
             });
             let is_held = self.scope(path, false).any(|(at, _)| self.is_held(at));
             if is_ignored || (is_held && !arrival.is_own) {

@@ -6,8 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use super::RuleName;
-use super::git::{NO_REPOSITORY, excludes_file};
 use super::lines::{ignores_all_in, lines_below, patterns_in, retain_rules};
 use super::patterns::{Patterns, ignores_directory};
 use crate::worktree::files::read_regular;
@@ -17,10 +15,8 @@ use crate::worktree::names::{IGNORE_FILE, ancestors, split};
 pub(super) const GIT_FILE_NAME: &str = ".gitignore";
 /// The name of a repository's own ignore file, even if git keeps that file elsewhere.
 const EXCLUDE_FILE_NAME: &str = ".git/info/exclude";
-/// Stands for the user's global excludes, which apply from the top of each repository.
-const GLOBAL_FILE_NAME: &str = ".git/global";
-/// git's ignore files for one directory, weakest first.
-pub(super) const GIT_FILE_NAMES: [&str; 3] = [GLOBAL_FILE_NAME, EXCLUDE_FILE_NAME, GIT_FILE_NAME];
+/// Stands for the user's [global excludes](super::excludes), even if there is no `.git`.
+pub(super) const GLOBAL_FILE_NAME: &str = ".git/global";
 /// The size limit of `.hubignore`, in bytes.
 pub const MAX_RULES: u64 = 64 * 1024;
 /// The size limit of a `.gitignore`, in bytes.
@@ -49,7 +45,7 @@ pub enum Flaw {
     #[error("its lines end with CR (save it with LF or CRLF)")]
     CarriageReturns,
     /// git has failed, and has not answered before.
-    #[error("git fails to name its global excludes (try `git config core.excludesFile` there)")]
+    #[error("git fails to name the global excludes that go with it (try `git config core.excludesFile` there)")]
     Unlocated,
     /// Its new version waits for a rename.
     #[error("its new version waits for the rename of its directory (see `hub status`)")]
@@ -76,19 +72,10 @@ pub fn is_local_ignore_file(file: &str) -> bool {
     file.starts_with("../") || file.ends_with(EXCLUDE_FILE_NAME) || file.ends_with(GLOBAL_FILE_NAME)
 }
 
-impl RuleName {
-    /// Returns the path of the line's file, as the user would look for it.
-    pub fn source(&self) -> String {
-        if !self.file.ends_with(GLOBAL_FILE_NAME) {
-            return self.file.clone();
-        }
-        let has_line = |text: String| text.lines().any(|line| line == self.line);
-        let file = excludes_file(NO_REPOSITORY.as_ref());
-        let file = file.filter(|file| read_git_file(Some(file.clone())).is_ok_and(has_line));
-        file.unwrap_or("core.excludesFile".into())
-            .display()
-            .to_string()
-    }
+/// Returns the `.gitignore` of the directory from which `file` applies, if `file` stands for global
+/// excludes.
+pub(super) fn anchor_of(file: &str) -> Option<String> {
+    Some([file.strip_suffix(GLOBAL_FILE_NAME)?, GIT_FILE_NAME].concat())
 }
 
 /// Returns the directory to which the lines of `file` are relative, once they are read.
@@ -103,37 +90,17 @@ pub(super) fn directory_of(file: &str) -> &str {
     }
 }
 
-/// Reads the file that git knows as `name`, one of [`GIT_FILE_NAMES`], in `directory`. A
-/// repository's global excludes are never empty, so that an answer without rules is remembered too.
-pub(super) fn read_git(directory: &Path, name: &str) -> Result<String, Flaw> {
-    let git = directory.join(".git");
-    match name {
-        GLOBAL_FILE_NAME if git.exists() => {}
-        GLOBAL_FILE_NAME => return Ok(String::new()),
-        EXCLUDE_FILE_NAME => return read_git_file(exclude_file(directory)),
-        _ => return read_git_file(Some(directory.join(name))),
-    }
-    let global = excludes_file(NO_REPOSITORY.as_ref()).ok_or(Flaw::Unlocated)?;
-    // git refuses a `.git` file that leads to no repository.
-    let head = exclude_file(directory).and_then(|file| Some(file.parent()?.with_file_name("HEAD")));
-    let is_repository = git.is_dir() || head.is_some_and(|head| head.exists());
-    let own = is_repository
-        .then(|| excludes_file(&git).ok_or(Flaw::Unlocated))
-        .transpose()?;
-
-    // A repository's own value only adds rules.
-    let read = |file: Option<PathBuf>| read_git_file(file.map(|file| directory.join(file)));
-    let own = read(own.filter(|own| *own != global))?;
-    let mut text = read(Some(global))?;
-    if text.is_empty() {
-        return Ok(own + "\n");
-    }
-    text.extend(patterns_in(&own).flat_map(|line| ["\n", line]));
-    Ok(text)
+/// Reads git's ignore files in `directory`, strongest first, apart from the global excludes.
+pub(super) fn read_git(directory: &Path) -> [(&'static str, Result<String, Flaw>); 2] {
+    [
+        (GIT_FILE_NAME, Some(directory.join(GIT_FILE_NAME))),
+        (EXCLUDE_FILE_NAME, exclude_file(directory)),
+    ]
+    .map(|(name, file)| (name, read_git_file(file)))
 }
 
 /// The file may be a symlink, as it often is among dotfiles.
-fn read_git_file(file: Option<PathBuf>) -> Result<String, Flaw> {
+pub(super) fn read_git_file(file: Option<PathBuf>) -> Result<String, Flaw> {
     // `/dev/null` is a common way to turn the global excludes off.
     let file = file.filter(|file| file.metadata().is_ok_and(|found| found.len() > 0));
     let file = file.and_then(|file| file.canonicalize().ok());
@@ -143,7 +110,7 @@ fn read_git_file(file: Option<PathBuf>) -> Result<String, Flaw> {
 
 /// Finds `info/exclude` of the repository whose top is `directory`. In a submodule or a linked
 /// worktree, `.git` is a file that names the real directory.
-fn exclude_file(directory: &Path) -> Option<PathBuf> {
+pub(super) fn exclude_file(directory: &Path) -> Option<PathBuf> {
     let read_path = |file: &Path| read(file, MAX_RULES).ok();
     let mut git = directory.join(".git");
     if git.metadata().ok()?.is_file() {
@@ -225,8 +192,13 @@ pub(super) fn without_leading_dots(text: &str) -> String {
 
 /// Reads git's ignore files above `root`, up to the top of its repository, and makes their lines
 /// relative to `root`. If they ignore `root` itself, the user has chosen to sync it all the same,
-/// so the lines that would ignore all of it are dropped.
-pub(super) fn read_parents(root: &Path, folds_case: bool) -> Vec<Reading> {
+/// so the lines that would ignore all of it are dropped. `read_global` reads the global excludes
+/// with a given name, which apply from a given directory.
+pub(super) fn read_parents(
+    root: &Path,
+    folds_case: bool,
+    mut read_global: impl FnMut(&str, &Path) -> Result<String, Flaw>,
+) -> Vec<Reading> {
     let top = root.ancestors().position(|at| at.join(".git").exists());
     let parents = root.ancestors().enumerate().take(top.unwrap_or(0) + 1);
 
@@ -235,9 +207,10 @@ pub(super) fn read_parents(root: &Path, folds_case: bool) -> Vec<Reading> {
     let mut is_ignored = BTreeMap::new();
     for (height, parent) in parents.skip(1) {
         let below = root.strip_prefix(parent).unwrap_or(root).to_string_lossy();
-        for name in GIT_FILE_NAMES.into_iter().rev() {
-            let file = "../".repeat(height) + name;
-            let text = read_git(parent, name).and_then(|text| {
+        let path = |name| "../".repeat(height) + name;
+        let global = (GLOBAL_FILE_NAME, read_global(&path(GLOBAL_FILE_NAME), parent));
+        for (name, text) in read_git(parent).into_iter().chain([global]) {
+            let text = text.and_then(|text| {
                 let patterns = Patterns::compile(&text, folds_case).ok_or(Flaw::TooComplex)?;
                 for (level, directory) in ancestors(&below).enumerate() {
                     let matched = patterns.matched(directory, true);
@@ -247,7 +220,7 @@ pub(super) fn read_parents(root: &Path, folds_case: bool) -> Vec<Reading> {
                 }
                 Ok(text)
             });
-            files.push((file, below.clone(), text));
+            files.push((path(name), below.clone(), text));
         }
     }
 

@@ -1,4 +1,4 @@
-//! Asks git where the user's global excludes are.
+//! Asks git which file of global excludes its configuration names.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,40 +13,57 @@ use rustix::process::{Pid, Signal, kill_process};
 /// With this as its repository, git gives the value that no repository has changed.
 pub(super) const NO_REPOSITORY: &str = "/dev/null";
 const TIMEOUT: Duration = Duration::from_secs(3);
-const CACHE_TIME: Duration = Duration::from_secs(15);
+/// The time for which an answer of git, or its failure, is reused.
+pub const GIT_CACHE_TIME: Duration = Duration::from_secs(15);
 
-static ANSWERS: Mutex<BTreeMap<PathBuf, (Instant, Option<PathBuf>)>> = Mutex::new(BTreeMap::new());
+static ANSWERS: Mutex<BTreeMap<PathBuf, (Instant, Answer)>> = Mutex::new(BTreeMap::new());
 
-/// Returns `core.excludesFile` of the repository `git_directory`, or `None` if git fails.
-pub(super) fn excludes_file(git_directory: &Path) -> Option<PathBuf> {
-    let mut answers = ANSWERS.lock().unwrap_or_else(PoisonError::into_inner);
-    answers.retain(|_, (time, _)| time.elapsed() < CACHE_TIME);
-    let new = || (Instant::now(), ask(git_directory));
-    let (_, file) = answers.entry(git_directory.into()).or_insert_with(new);
-    file.clone()
+/// The value of `core.excludesFile`.
+#[derive(Clone, PartialEq)]
+pub(super) enum Answer {
+    Named(PathBuf),
+    Unset,
+    Failed,
 }
 
-/// Makes git answer again for the repositories at `tops`. A failure stays cached, since it can be slow.
-pub(super) fn forget(tops: impl Iterator<Item = PathBuf>) {
-    let mut answers = ANSWERS.lock().unwrap_or_else(PoisonError::into_inner);
-    for git in tops
-        .map(|top| top.join(".git"))
-        .chain([NO_REPOSITORY.into()])
-    {
-        if answers.get(&git).is_some_and(|(_, file)| file.is_some()) {
-            answers.remove(&git);
-        }
+/// Returns the value for the repository `git_directory`.
+pub(super) fn excludes_file(git_directory: &Path) -> Answer {
+    // The unit tests share the developer's home directory, and must not obey its excludes.
+    if cfg!(test) {
+        return Answer::Named("/dev/null".into());
     }
+    let mut answers = ANSWERS.lock().unwrap_or_else(PoisonError::into_inner);
+    answers.retain(|_, (time, _)| time.elapsed() < GIT_CACHE_TIME);
+    let (_, answer) = answers.entry(git_directory.into()).or_insert_with(|| {
+        let answer = ask(git_directory).unwrap_or(Answer::Failed);
+        (Instant::now(), answer)
+    });
+    answer.clone()
 }
 
-fn ask(git_directory: &Path) -> Option<PathBuf> {
+/// Makes git answer again. A failure stays cached, since it can be slow.
+pub(super) fn forget() {
+    let mut answers = ANSWERS.lock().unwrap_or_else(PoisonError::into_inner);
+    answers.retain(|_, (_, answer)| *answer == Answer::Failed);
+}
+
+/// Returns the file that git reads if the value is unset, provided that it exists.
+pub(super) fn default_file() -> Option<PathBuf> {
+    let config = env::var_os("XDG_CONFIG_HOME").filter(|path| !path.is_empty());
+    let config = config.map(PathBuf::from);
+    let config = config.or_else(|| Some(env::home_dir()?.join(".config")))?;
+    Some(config.join("git/ignore")).filter(|file| file.exists())
+}
+
+fn ask(git_directory: &Path) -> Option<Answer> {
     // git must not search for a repository, because a member can sync files that look like one.
     let mut git = Command::new("git");
     git.arg("--git-dir").arg(git_directory).current_dir("/");
     git.args(["config", "--path", "--get", "core.excludesFile"]);
     let child = match git.stdout(Stdio::piped()).stderr(Stdio::null()).spawn() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return gitconfig_excludes_path().or(Some(PathBuf::new()));
+            let file = gitconfig_excludes_path().filter(|file| file.exists());
+            return Some(file.map_or(Answer::Unset, Answer::Named));
         }
         child => child.ok()?,
     };
@@ -57,11 +74,10 @@ fn ask(git_directory: &Path) -> Option<PathBuf> {
     let output = receiver.recv_timeout(TIMEOUT);
     let output = output.inspect_err(|_| _ = kill_process(id, Signal::KILL));
     let output = output.ok()?.ok()?;
-    let config = env::var_os("XDG_CONFIG_HOME").filter(|path| !path.is_empty());
-    let config = config.map_or(env::home_dir()?.join(".config"), PathBuf::from);
+    let value = str::from_utf8(&output.stdout).ok()?.lines().next();
     match output.status.code()? {
-        0 => Some(str::from_utf8(&output.stdout).ok()?.lines().next()?.into()),
-        1 => Some(config.join("git/ignore")),
+        0 => Some(Answer::Named(value?.into())),
+        1 => Some(Answer::Unset),
         _ => None,
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use super::arrivals::Arrival;
 use super::files::{Texts, directory_of, has_rules, is_ignore_file, is_local_ignore_file};
-use super::files::{text_of, with_literal_braces};
+use super::files::{GIT_FILE_NAME, anchor_of, text_of, with_literal_braces};
 use super::lines::{
     anchored, from_above, lines_below, patterns_in, relative_to, retain_rules, rules_in,
 };
@@ -14,7 +14,7 @@ use super::postponed::Postponed;
 use super::sources::loosened_files;
 use super::{Privacy, Relaxation, kept};
 use crate::worktree::changes::Changes;
-use crate::worktree::names::{IGNORE_FILE, ancestors, is_at_or_below, relocate};
+use crate::worktree::names::{IGNORE_FILE, ancestors, is_at_or_below, join, relocate};
 use crate::worktree::{Error, Index};
 
 /// Orders the ignore files by precedence, weakest first.
@@ -116,9 +116,17 @@ impl Privacy<'_> {
         let is_known = !changes.old.is_pinned();
         let are_all_own = changes.iter().all(|change| change.cause.is_own());
         let changed = changed_files(changes);
-        let is_own = |file: &str| {
-            is_local_ignore_file(file)
-                || (is_known && changed.get(file).copied().unwrap_or(are_all_own))
+        let is_own_change =
+            |file: &str| is_known && changed.get(file).copied().unwrap_or(are_all_own);
+        let root = self.worktree.root();
+        let is_own = |file: &str| match anchor_of(file) {
+            // Without a repository, the `.gitignore` files decide where the global excludes apply.
+            Some(anchor) if !root.join(&anchor).with_file_name(".git").exists() => {
+                let mut above = ancestors(directory_of(file)).chain([""]);
+                is_own_change(&anchor)
+                    && above.all(|at| changed.get(&*join(at, GIT_FILE_NAME)) != Some(&false))
+            }
+            _ => is_local_ignore_file(file) || is_own_change(file),
         };
         let before = merge(&self.state.seen, &after, is_own);
 

@@ -10,6 +10,7 @@
 
 mod arrivals;
 mod editors;
+mod excludes;
 mod files;
 mod git;
 mod holds;
@@ -34,10 +35,12 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::editors::is_being_saved;
 use self::editors::is_editor_file;
+use self::excludes::Excludes;
 pub use self::files::{
     Flaw, MAX_GIT_RULES, MAX_RULES, has_rules, is_ignore_file, is_local_ignore_file,
 };
 use self::files::{Texts, directory_of};
+pub use self::git::GIT_CACHE_TIME;
 use self::holds::{Holds, Kind};
 use self::kept::Kept;
 pub use self::lines::rule_for;
@@ -59,6 +62,8 @@ use crate::fs::{read_cache, update_cache};
 const STATE: &str = "ignore-rules";
 const EMPTIED: &str = "emptied";
 const EMPTIED_FORMAT: &str = "hub/emptied/1";
+const EXCLUDES: &str = "global-excludes";
+const EXCLUDES_FORMAT: &str = "hub/global-excludes/1";
 const POSTPONED: &str = "postponed";
 const POSTPONED_FORMAT: &str = "hub/postponed/1";
 
@@ -115,6 +120,7 @@ pub(crate) struct Privacy<'a> {
     /// The ignore files on disk. A file with a flaw keeps its last usable text.
     texts: Texts,
     flaws: BTreeMap<String, Flaw>,
+    excludes: Excludes,
     /// The directories in which git's ignore files have been looked for.
     visited: HashSet<String>,
     /// The `.gitignore` files that have gone with their directories, and what was ignored there.
@@ -147,6 +153,7 @@ impl<'a> Privacy<'a> {
             holds: Holds::new(std::mem::take(&mut state.holds), folds_case),
             texts: Texts::new(),
             flaws: BTreeMap::new(),
+            excludes: read_cache(&worktree.state_path(EXCLUDES), EXCLUDES_FORMAT),
             visited: HashSet::new(),
             emptied: read_cache(&worktree.state_path(EMPTIED), EMPTIED_FORMAT),
             postponed: read_cache(&worktree.state_path(POSTPONED), POSTPONED_FORMAT),
@@ -156,6 +163,10 @@ impl<'a> Privacy<'a> {
             state,
         };
         rules.matcher.folds_case = folds_case;
+        // The first project may appear under a service, which cannot find the user's file.
+        if is_first_use {
+            rules.excludes.locate_users_file();
+        }
         rules.read_files(&seen, index);
 
         // The ignore file of a directory that the user has replaced says nothing about the new one.
@@ -194,6 +205,9 @@ impl<'a> Privacy<'a> {
         self.state.holds = self.holds.iter().cloned().collect();
         let emptied = self.worktree.state_path(EMPTIED);
         update_cache(&emptied, EMPTIED_FORMAT, &self.emptied)?;
+        self.excludes.retain(&self.texts);
+        let excludes = self.worktree.state_path(EXCLUDES);
+        update_cache(&excludes, EXCLUDES_FORMAT, &self.excludes)?;
         let postponed = self.worktree.state_path(POSTPONED);
         update_cache(&postponed, POSTPONED_FORMAT, &self.postponed)?;
         self.state.update(&self.worktree.state_path(STATE))
@@ -202,9 +216,11 @@ impl<'a> Privacy<'a> {
     /// Returns the ignore files that cannot be used, apart from those in ignored directories. Every
     /// new path below the directory of such a file is ignored. A scan continues, because the user
     /// must be able to record the corrected file.
-    pub(super) fn flaws(&self) -> impl Iterator<Item = (&str, Flaw)> {
-        let flaws = self.flaws.iter().map(|(file, flaw)| (file.as_str(), *flaw));
-        flaws.filter(|(file, _)| !self.matches(directory_of(file), true))
+    pub(super) fn flaws(&self) -> impl Iterator<Item = (String, Flaw)> {
+        self.flaws
+            .iter()
+            .filter(|(file, _)| !self.matches(directory_of(file), true))
+            .map(|(file, &flaw)| (self.flawed_file(file, flaw), flaw))
     }
 
     /// Whether `path` stays on this device, because of itself or one of its directories.

@@ -1,9 +1,9 @@
 //! Keeps track of the ignore files that are on disk.
 
 use std::collections::{BTreeSet, HashSet};
-use std::path::PathBuf;
 
-use super::files::{self, Flaw, GIT_FILE_NAME, GIT_FILE_NAMES, Texts, directory_of};
+use super::excludes::{Ask, Top};
+use super::files::{self, Flaw, GIT_FILE_NAME, GLOBAL_FILE_NAME, Texts, anchor_of, directory_of};
 use super::lines::rules_in;
 use super::{Privacy, Rule, git};
 use crate::worktree::names::{ancestors, join, split};
@@ -37,7 +37,7 @@ impl Privacy<'_> {
         let awaited = self.postponed.ignore_files.iter();
         self.flaws
             .extend(awaited.map(|file| (file.clone(), Flaw::Postponed)));
-        let mut read = files::read_parents(root, self.folds_case);
+        let mut read = self.read_parents(Ask::Once);
         let is_listed = |file: &String| read.iter().any(|(parent, _)| parent == file);
         self.texts
             .retain(|file, _| !file.starts_with("../") || is_listed(file));
@@ -47,25 +47,26 @@ impl Privacy<'_> {
         let tracked = index.contents().map(|(path, _)| path);
         let tracked = tracked.filter(|path| path.ends_with(GIT_FILE_NAME));
         let files = known.keys().map(String::as_str).chain(tracked);
-        self.read_git_files(files.map(directory_of).chain([""]));
+        self.read_git_files(files.map(directory_of).chain([""]), Ask::Once);
     }
 
-    /// Reads git's ignore files above the `new` paths again, because a cached answer of git may be
-    /// older than those. Returns whether the rules have changed.
-    pub(in crate::worktree) fn refresh<'p>(&mut self, new: impl Iterator<Item = &'p str>) -> bool {
-        let above = new.flat_map(|path| ancestors(split(path).0).chain([""]));
+    /// Reads git's ignore files in `directories` and above them again, because git's last answer
+    /// may be older than their new paths. Returns whether the rules have changed.
+    pub(in crate::worktree) fn refresh<'d>(
+        &mut self,
+        directories: impl Iterator<Item = &'d str>,
+    ) -> bool {
+        let above = directories.flat_map(|directory| ancestors(directory).chain([""]));
         let above: HashSet<&str> = above.collect();
         if self.is_frozen || above.is_empty() {
             return false;
         }
-        let root = self.worktree.root();
-        let below = above.iter().map(|at| root.join(at));
-        git::forget(below.chain(root.ancestors().map(PathBuf::from)));
+        git::forget();
 
         let flaws = self.flaws.len();
         self.visited.retain(|at| !above.contains(&**at));
-        let has_changed = self.note(files::read_parents(root, self.folds_case))
-            | self.read_git_files(above.into_iter());
+        let parents = self.read_parents(Ask::Again);
+        let has_changed = self.note(parents) | self.read_git_files(above.into_iter(), Ask::Again);
         if has_changed {
             self.compile();
         }
@@ -77,7 +78,11 @@ impl Privacy<'_> {
     pub(super) fn find_leftovers(&mut self, old: &Index, new: &Index) {
         let files = self.state.seen.keys();
         let gone = files.filter(|file| !self.texts.contains_key(*file));
-        let gone = gone.filter_map(|file| file.strip_suffix("/.gitignore"));
+        // An empty `.gitignore` is known only by the global excludes that go with it.
+        let gone: BTreeSet<String> = gone
+            .map(|file| anchor_of(file).unwrap_or_else(|| file.clone()))
+            .collect();
+        let gone = gone.iter().filter_map(|file| file.strip_suffix("/.gitignore"));
         let deleted = gone.filter(|at| {
             let mut below = new.entries[new.range_below(at)].iter();
             old.range_below(at).len() > 1
@@ -128,19 +133,36 @@ impl Privacy<'_> {
 
     /// Adds the rules of git's ignore files in `directories`.
     pub(in crate::worktree) fn discover<'d>(&mut self, directories: impl Iterator<Item = &'d str>) {
-        if !self.is_frozen && self.read_git_files(directories) {
+        if !self.is_frozen && self.read_git_files(directories, Ask::Once) {
             self.compile();
         }
     }
 
-    /// Returns whether a text has changed.
-    fn read_git_files<'d>(&mut self, directories: impl Iterator<Item = &'d str>) -> bool {
-        let new = directories.filter(|directory| self.visited.insert((*directory).to_owned()));
+    fn read_parents(&mut self, ask: Ask) -> Vec<files::Reading> {
         let root = self.worktree.root();
-        let read = parallel::map(&Vec::from_iter(new), |at| {
-            GIT_FILE_NAMES.map(|name| (join(at, name), files::read_git(&root.join(at), name)))
+        files::read_parents(root, self.folds_case, |name, directory| {
+            self.excludes.read(name, directory, Top::of(root, directory), ask)
+        })
+    }
+
+    /// Returns whether a text has changed.
+    fn read_git_files<'d>(&mut self, directories: impl Iterator<Item = &'d str>, ask: Ask) -> bool {
+        let new = directories.filter(|directory| self.visited.insert((*directory).to_owned()));
+        let new: Vec<&str> = new.collect();
+        let root = self.worktree.root();
+        let found = parallel::map(&new, |at| {
+            let directory = root.join(at);
+            (files::read_git(&directory), Top::of(root, &directory))
         });
-        self.note(read.into_flattened())
+
+        let mut read = Vec::new();
+        for (at, (texts, top)) in new.into_iter().zip(found) {
+            let name = join(at, GLOBAL_FILE_NAME);
+            let global = self.excludes.read(&name, &root.join(at), top, ask);
+            read.push((name, global));
+            read.extend(texts.map(|(name, text)| (join(at, name), text)));
+        }
+        self.note(read)
     }
 
     /// Notes the files that have been `read`, and returns whether a text has changed.

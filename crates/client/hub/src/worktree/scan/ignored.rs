@@ -91,6 +91,11 @@ impl<'a> Scan<'a> {
             .by_line(ignored.map(|at| (&*at.path, at.is_directory)))
     }
 
+    /// The path of the file that has `rule`, as the user would look for it.
+    pub fn source(&self, rule: &RuleName) -> String {
+        self.rules.source(rule)
+    }
+
     /// The [effective rules](Self::effective_rules) that no recording has reported.
     pub fn new_rules(&self) -> BTreeMap<RuleName, Vec<&str>> {
         let mut rules = self.effective_rules();

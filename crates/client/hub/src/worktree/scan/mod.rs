@@ -27,8 +27,8 @@ use crate::file_time::FileTime;
 use crate::worktree::directory::Cursor;
 use crate::worktree::files::{open_regular, read_link, read_regular};
 use crate::worktree::index::{Entry, Form};
-use crate::worktree::names::{ancestors, fold_case, is_at_or_below};
-use crate::worktree::privacy::{Privacy, Sighting, is_being_saved};
+use crate::worktree::names::{ancestors, fold_case, is_at_or_below, split};
+use crate::worktree::privacy::{Privacy, Rule, Sighting, is_being_saved};
 use crate::worktree::stat::Stat;
 use crate::worktree::{Error, Index, Reason, Worktree, parallel, probes, stat};
 
@@ -191,7 +191,12 @@ impl<'a> Scan<'a> {
         let mut rules = Privacy::load(worktree, index)?;
         let mut listing = walk(worktree.root(), index, scope, &mut rules)?;
         let new = listing.items.iter().filter(|item| item.tracked.is_none());
-        if rules.refresh(new.map(|item| &*item.path)) {
+        let ignored = listing.ignored.iter().filter(|at| {
+            at.rule == Rule::Git && rules.depends_on_repository(&at.path, at.is_directory)
+        });
+        let paths = new.map(|item| &item.path).chain(ignored.map(|at| &at.path));
+        let directories: HashSet<&str> = paths.map(|path| split(path).0).collect();
+        if rules.refresh(directories.into_iter()) {
             listing = walk(worktree.root(), index, scope, &mut rules)?;
         }
 

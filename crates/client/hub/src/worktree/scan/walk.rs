@@ -205,7 +205,7 @@ pub(super) fn walk(
     }
     all.ignored.sort();
     for (file, flaw) in rules.flaws() {
-        all.skip(file.to_owned(), SkipReason::UnusableRules(flaw));
+        all.skip(file, SkipReason::UnusableRules(flaw));
     }
     Ok(all)
 }
