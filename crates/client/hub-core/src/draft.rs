@@ -133,7 +133,7 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Says whether only the owner has access to a file or directory.
+    /// Says whether only the owner can read a file or directory.
     pub fn set_private(&mut self, node: NodeId, private: bool) -> Result<(), DraftError> {
         self.target(node)?;
         self.push(Payload::SetPrivate { node, private });

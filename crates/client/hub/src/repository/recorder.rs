@@ -63,6 +63,7 @@ impl Recorder<'_> {
             let read = self.store.reader(self.replica).read(&blob, &mut content);
             read.ok().map(|_| content)
         })?;
+        scan.detect_lifts(self.base);
         Ok(scan)
     }
 

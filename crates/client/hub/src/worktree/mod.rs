@@ -23,6 +23,7 @@
 //   index       The tracked paths
 //   aliases     Other names of a file
 //   root        `Worktree`, and its state files
+//   restrictions  The private modes that a checkout has set
 //   probes      What the disk can store
 //   directory   Access without following symlinks
 //   occupant    What is on disk at a path
@@ -45,6 +46,7 @@ mod parallel;
 mod privacy;
 mod probes;
 mod reason;
+mod restrictions;
 mod root;
 mod scan;
 mod stat;

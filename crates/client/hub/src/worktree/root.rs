@@ -1,11 +1,10 @@
 //! The root of a working tree, and its state files: the index and the marker of a checkout.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use hub_core::{Frontier, NodeId};
+use hub_core::Frontier;
 
 use super::error::Error;
 use super::index::{Index, Target};
@@ -23,12 +22,6 @@ const BASE: &str = "base";
 const BASE_FORMAT: &str = "hub/base/1";
 const MARKER: &str = "checkout-in-progress";
 const MARKER_FORMAT: &str = "hub/checkout/1";
-const MODES: &str = "restrictions";
-const MODES_FORMAT: &str = "hub/restrictions/1";
-
-/// The nodes that a checkout has restricted to their owner. Each has the other account that asked
-/// for it, if any, and the mode without the owner's execute bit.
-type Restrictions = BTreeMap<NodeId, (Option<String>, u32)>;
 
 /// A directory tree with a `.hub` directory in its root.
 #[derive(Clone, Debug)]
@@ -79,7 +72,8 @@ impl Worktree {
         self.save_base(index)
     }
 
-    fn save_base(&self, index: &Index) -> Result<(), Error> {
+    /// Makes the copy of the index's version agree with `index`.
+    pub(super) fn save_base(&self, index: &Index) -> Result<(), Error> {
         if self.last_target().as_ref() != Some(&index.target) {
             fs::write_state(&self.state_path(BASE), BASE_FORMAT, &index.target)?;
         }
@@ -139,20 +133,6 @@ impl Worktree {
 
     pub(super) fn unmark_checkout(&self) -> Result<(), Error> {
         Ok(fs::remove(&self.state_path(MARKER))?)
-    }
-
-    /// Returns the restrictions whose modes are unchanged in `index`.
-    pub(super) fn restrictions(&self, index: &Index) -> Restrictions {
-        let mut all: Restrictions = fs::read_cache(&self.state_path(MODES), MODES_FORMAT);
-        let unchanged = index.entries.iter().filter_map(|entry| {
-            let (account, mode) = all.remove(&entry.node)?;
-            (entry.stat.mode? & 0o677 == mode).then_some((entry.node, (account, mode)))
-        });
-        unchanged.collect()
-    }
-
-    pub(super) fn save_restrictions(&self, all: &Restrictions) -> Result<(), Error> {
-        fs::update_cache(&self.state_path(MODES), MODES_FORMAT, all).map_err(Error::from)
     }
 
     /// Makes every creation, rename and removal on the root's file system durable.

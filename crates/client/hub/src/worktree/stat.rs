@@ -80,9 +80,14 @@ impl Stat {
         }
     }
 
-    /// Whether only the owner has access, or `None` if the permissions are unknown.
+    /// Whether only the owner can read, or `None` if the permissions are unknown.
     pub(super) fn is_private(&self) -> Option<bool> {
-        self.mode.map(|mode| mode & 0o077 == 0)
+        self.mode.map(|mode| mode & 0o044 == 0)
+    }
+
+    /// Whether the users outside the group can read, or `None` if the permissions are unknown.
+    pub(super) fn is_public(&self) -> Option<bool> {
+        self.mode.map(|mode| mode & 0o004 != 0)
     }
 
     pub(super) fn is_link(&self) -> bool {

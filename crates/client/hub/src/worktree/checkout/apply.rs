@@ -20,7 +20,8 @@ use rustix::fs::{AtFlags, Mode, OFlags, RenameFlags, openat, renameat, renameat_
 use rustix::io::Errno;
 use terminal::progress::Progress;
 
-use super::permissions::{Modes, disinherit, inherit_permissions, with_executable};
+use super::modes::Modes;
+use super::permissions::{disinherit, inherit_permissions, with_executable};
 use super::plan::{Plan, Step};
 use super::replaced::{OldFile, OldFiles, list_old_files};
 use super::times::created_files;
@@ -84,6 +85,7 @@ pub(super) fn apply(
 
         applier.find_originals(&old, blobs.sibling_originals());
         applier.stage(&mut steps, blobs)?;
+        applier.save_restrictions(&steps)?;
         // On a full disk, removing files matters more than keeping them.
         list_old_files(&staging.path, &applier.old_files(&steps)).ok();
 
@@ -106,7 +108,7 @@ pub(super) fn apply(
     }
 
     keep_old_entries(&mut checkout, &old, &outdated);
-    modes.follow(worktree, &mut checkout, blobs, saved)?;
+    modes.follow(worktree, &mut checkout, blobs, saved, before_change)?;
     Ok(checkout)
 }
 
@@ -250,6 +252,17 @@ impl Applier<'_, '_> {
         Ok(())
     }
 
+    /// Saves the restrictions of the staged files, and of the directories that `steps` create.
+    fn save_restrictions(&mut self, steps: &[Step]) -> Result<(), Error> {
+        for step in steps {
+            if let &Step::MakeDirectory(position) = step {
+                let entry = &self.checkout.index.entries[position];
+                self.modes.for_new(&mut self.cursor, entry);
+            }
+        }
+        self.modes.save(self.usage.worktree)
+    }
+
     /// Returns the regular files that `steps` move into the staging directory.
     fn old_files(&self, steps: &[Step]) -> OldFiles {
         let excluded: HashSet<&str> = self.checkout.index.excluded().collect();
@@ -299,7 +312,7 @@ impl Applier<'_, '_> {
             time.set_on(&file).ok();
         }
         if let Some(original) = self.originals.get(&entry.node) {
-            self.modes.created.remove(&entry.node);
+            self.modes.disown(entry.node);
             inherit_permissions(
                 &file,
                 &self.cursor.open(original)?,

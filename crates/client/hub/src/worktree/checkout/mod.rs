@@ -3,6 +3,7 @@
 
 mod apply;
 mod links;
+mod modes;
 mod moves;
 mod omissions;
 mod permissions;
@@ -17,9 +18,9 @@ use std::fs::File;
 use hub_core::{BlobId, NodeId, Projection};
 
 use self::links::LinkPlan;
+use self::modes::Modes;
 use self::moves::RenamedTree;
 pub use self::omissions::Omissions;
-use self::permissions::Modes;
 use self::plan::Plan;
 #[cfg(test)]
 pub(super) use self::plan::wanted_index;
@@ -213,7 +214,7 @@ impl Worktree {
         let arrivals = rules.arrivals(&changes);
         rules.hold_departures(&changes)?;
         links.prepare(self, &mut unmoved, &mut before_change)?;
-        let mut modes = Modes::new(&changes, blobs);
+        let mut modes = Modes::new(self, &changes, blobs);
         let moved = unmoved.apply(
             self,
             &mut rules,
@@ -235,6 +236,7 @@ impl Worktree {
         )?;
         checkout.moved = renames;
 
+        let seen = rules.state.seen.clone();
         // The links depend on the new rules, and an ignore file can itself be a link.
         rules.keep_lost_rules(&changes, &arrivals, &checkout.index);
         rules.hold_arrivals(&arrivals, &checkout.index, blobs);
@@ -249,11 +251,17 @@ impl Worktree {
         }
 
         between_steps()?;
+        // A resumed checkout must judge its arrivals by the ignore files from before it.
+        let seen = std::mem::replace(&mut rules.state.seen, seen);
         rules.save()?;
+        rules.state.seen = seen;
         if checkout.index != *index || !self.state_path(INDEX).exists() {
             self.save_index(&checkout.index)?;
+        } else if is_resumed {
+            self.save_base(index)?;
         }
         between_steps()?;
+        self.prune_restrictions(&checkout.index)?;
         self.unmark_checkout()?;
 
         let rules = self.settle(rules, &checkout.index)?;

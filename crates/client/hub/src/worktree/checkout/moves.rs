@@ -15,7 +15,7 @@ use rustix::io::Errno;
 
 use super::Mode;
 use super::links::LinkPlan;
-use super::permissions::Modes;
+use super::modes::Modes;
 use crate::worktree::directory::Cursor;
 use crate::worktree::files::is_absent;
 use crate::worktree::index::{Entry, Form};
@@ -319,6 +319,7 @@ impl Mover<'_, '_, '_> {
 
             (self.before_change)()?;
             let mode = self.modes.for_new(&mut self.cursor, wanted);
+            self.modes.save(self.usage.worktree)?;
             let is_ignored = || self.rules.ignores(path, true);
             let entry = match self.cursor.make_directory(path, mode, is_ignored) {
                 Ok(stat) => Entry {

@@ -309,8 +309,7 @@ impl Planner<'_> {
                     entry.stat = tracked
                         .filter(|old| {
                             old.stat.executable != stat.executable
-                                || (old.stat.identity == stat.identity
-                                    && old.stat.is_private() != stat.is_private())
+                                || (old.stat.identity == stat.identity && old.stat.mode != stat.mode)
                         })
                         .map_or(stat, |old| old.stat);
                     if tracked.map_or(entry.is_executable() && !stat.executable, |old| {

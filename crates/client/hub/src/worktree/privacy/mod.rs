@@ -181,7 +181,10 @@ impl<'a> Privacy<'a> {
         }
         rules.compile();
         rules.find_leftovers(index, index);
-        rules.forget_former_leftovers();
+        // The rules of a deleted directory would still count as visible.
+        if !rules.is_frozen {
+            rules.forget_former_leftovers();
+        }
 
         // An index without a state file lists the ignored paths itself.
         for path in index.legacy_ignored.iter().filter(|_| is_first_use) {

@@ -21,7 +21,7 @@ const FIRST_FORMAT: &str = "hub/ignore-rules/1";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::worktree) struct State {
     /// The ignore files as of the previous scan, with the changes that other accounts have made since.
-    pub(super) seen: Texts,
+    pub(in crate::worktree) seen: Texts,
     pub(super) kept: Kept,
     pub(super) holds: Vec<Hold>,
     /// The paths that the user has included despite a rule.

@@ -56,7 +56,7 @@ pub enum ChangeKind {
     Deleted,
     /// The path is new.
     Added,
-    /// The file's content or executable bit changed, or whether only the path's owner has access.
+    /// The file's content or executable bit changed, or the path became private or public.
     Modified,
     /// The directory or name changed.
     Renamed {
@@ -127,6 +127,8 @@ pub struct Scan<'a> {
     /// The nodes that the user has moved into an excluded directory, or to a path that waits for
     /// `hub unignore`. They keep their recorded place.
     moved_aside: HashSet<NodeId>,
+    /// The items that have become public while the folder marks them private.
+    opened: HashSet<usize>,
     /// Whether deletions are left unrecorded.
     postpones_deletions: bool,
     /// See [`Index::is_deletion_pending`].
@@ -226,6 +228,7 @@ impl<'a> Scan<'a> {
             contents: Vec::new(),
             missing: Missing::default(),
             moved_aside: moved_aside.unwrap_or_default(),
+            opened: HashSet::new(),
             postpones_deletions: false,
             spares_truncated: false,
             needs_confirmation: false,
@@ -694,13 +697,32 @@ impl<'a> Scan<'a> {
             && self.stores_modes()
     }
 
-    /// Whether the user has restricted a tracked path to its owner, or has ended that.
+    /// Whether the user has made a tracked path private, or has made a private one public. A mode
+    /// in between, such as 640, changes nothing on the other devices.
     fn is_access_changed(&self, item: usize) -> bool {
-        let old = self.entry(item).and_then(|old| old.stat.is_private());
+        let new = self.listing.items[item].stat;
+        let is_changed = |old: &Entry| match old.stat.is_private() {
+            Some(true) => new.is_public() == Some(true),
+            Some(false) => new.is_private() == Some(true) || self.opened.contains(&item),
+            None => false,
+        };
         self.contents[item] != Content::Skipped
-            && old.is_some()
-            && old != self.listing.items[item].stat.is_private()
+            && self.entry(item).is_some_and(is_changed)
             && self.stores_modes()
+    }
+
+    /// Finds the paths that have become public in steps. The index has only their last mode, so this
+    /// needs `base`, the version that is checked out.
+    pub fn detect_lifts(&mut self, base: &Tree) {
+        let items = self.listing.items.iter().enumerate();
+        let opened = items.filter(|(position, item)| {
+            self.entry(*position).is_some_and(|old| {
+                old.stat.is_public() == Some(false)
+                    && item.stat.is_public() == Some(true)
+                    && base.node(old.node).is_some_and(|node| node.private)
+            })
+        });
+        self.opened = opened.map(|(position, _)| position).collect();
     }
 
     fn stores_modes(&self) -> bool {

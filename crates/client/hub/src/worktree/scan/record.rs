@@ -120,8 +120,7 @@ impl Scan<'_> {
             .warned
             .extend(self.ineffective_rules().into_keys());
         rules.save()?;
-        self.worktree
-            .save_restrictions(&self.worktree.restrictions(&index))?;
+        self.worktree.prune_restrictions(&index)?;
         Ok(RecordOutcome {
             next_scope: self.next_scope(&index, &skipped),
             index,
