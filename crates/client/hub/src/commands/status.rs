@@ -317,7 +317,7 @@ pub(super) async fn status(
     let has_held_back_edit = skipped.clone().any(|skipped| {
         matches!(
             skipped.reason,
-            SkipReason::HeldBack | SkipReason::Excluded | SkipReason::UnusableRules(_)
+            SkipReason::HeldBack | SkipReason::Excluded | SkipReason::UnusableRules(_) | SkipReason::UnreadableDirectory(_) | SkipReason::Marked
         )
     });
 

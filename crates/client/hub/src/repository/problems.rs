@@ -8,7 +8,7 @@ use units::plural;
 
 use super::open::Repository;
 use super::recording::Recording;
-use crate::worktree::{Reason, SkippedPath};
+use crate::worktree::{Reason, SkipReason, SkippedPath};
 
 /// What a command has left undone. The text form omits the [errors](Self::errors), which belong on
 /// standard error.
@@ -66,9 +66,12 @@ impl ProblemReport {
     /// Adds the paths that `recording` has left out.
     pub(crate) fn add_recording(&mut self, recording: &Recording) {
         self.skipped += recording.skipped.len();
-        for SkippedPath { path, reason } in recording.truncated() {
-            self.skip_reasons
-                .push(format!("{path:?} is not recorded yet: {reason}"));
+        for SkippedPath { path, reason } in recording.delayed() {
+            let lines = match reason {
+                SkipReason::Marked => &mut self.errors,
+                _ => &mut self.skip_reasons,
+            };
+            lines.push(format!("{path:?} is not recorded yet: {reason}"));
         }
         self.errors.extend(recording.problems());
     }

@@ -8,7 +8,7 @@ use super::changes::Change;
 use super::files::{describe_ignored_deletions, list_files};
 use crate::disks::Disks;
 use crate::text::path_word;
-use crate::worktree::{self, MassDeletion, Relaxation, Scope, SkipReason, SkippedPath};
+use crate::worktree::{self, MassDeletion, Relaxation, Scope, SkipReason, SkippedPath, rule_for};
 
 /// The problem of a folder whose rules leave out everything.
 pub(crate) const EVERYTHING_IGNORED: &str = "the ignore rules match everything in the top directory, so no \
@@ -80,10 +80,10 @@ impl Recording {
             && reasons.all(|reason| matches!(reason, SpecialFile | NotUtf8))
     }
 
-    /// Returns the emptied files that a later recording takes up.
-    pub(crate) fn truncated(&self) -> impl Iterator<Item = &SkippedPath> {
+    /// Returns the files that a later recording takes up, because a program may be saving them.
+    pub(crate) fn delayed(&self) -> impl Iterator<Item = &SkippedPath> {
         let skipped = self.skipped.iter();
-        skipped.filter(|skipped| skipped.reason == SkipReason::Truncated)
+        skipped.filter(|skipped| matches!(skipped.reason, SkipReason::Truncated | SkipReason::Marked))
     }
 
     /// Returns a sentence for each reason why changes stay unrecorded until the user acts.
@@ -91,7 +91,7 @@ impl Recording {
         let failed = self.skipped.iter().filter(|skipped| {
             matches!(
                 skipped.reason,
-                SkipReason::NoSpace | SkipReason::HeldBack | SkipReason::UnusableRules(_)
+                SkipReason::NoSpace | SkipReason::HeldBack | SkipReason::UnusableRules(_) | SkipReason::UnreadableDirectory(_)
             )
         });
         let failed = failed.map(|SkippedPath { path, reason }| match reason {
@@ -101,6 +101,10 @@ impl Recording {
                 path_word(path)
             ),
             SkipReason::UnusableRules(_) => format!("{path:?}: {reason}"),
+            SkipReason::UnreadableDirectory(_) => format!(
+                "{path:?} is not recorded: {reason}. Make it readable, or add the line `{}/` to .hubignore",
+                rule_for(path)
+            ),
             _ => format!("{path:?} is not recorded: {reason}"),
         });
 

@@ -22,7 +22,7 @@ const MAX_RECORD_WAIT: Duration = Duration::from_secs(6);
 const MAX_RULES_WAIT: Duration = Duration::from_secs(30);
 const RULES_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The close of an emptied file causes an event, but the end of its wait does not.
-const TRUNCATED_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const SAVING_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const PINNED: &str = "not recording while pinned: return to head with `hub checkout`";
 
 /// How far the history has caught up with the files on disk.
@@ -48,8 +48,8 @@ pub(super) struct Recorder {
     last_scan: RecordState,
     /// Since when new files have been waiting for an ignore file.
     awaits_rules_since: Option<Instant>,
-    /// The paths that the last scan has left out as [`SkipReason::Truncated`].
-    truncated: Vec<String>,
+    /// The paths that the last scan has [delayed](Recording::delayed).
+    saving: Vec<String>,
 }
 
 impl Recorder {
@@ -62,7 +62,7 @@ impl Recorder {
             backoff: Backoff::for_local_task(),
             last_scan: RecordState::Incomplete,
             awaits_rules_since: None,
-            truncated: Vec::new(),
+            saving: Vec::new(),
         }
     }
 
@@ -101,8 +101,8 @@ impl Recorder {
 
     /// Returns the first deferred path and the number of deferred files, if there are any.
     pub(super) fn deferred(&self) -> Option<(String, usize)> {
-        let truncated = self.truncated.iter().map(String::as_str);
-        let paths = self.pacer.deferred_paths().chain(truncated);
+        let saving = self.saving.iter().map(String::as_str);
+        let paths = self.pacer.deferred_paths().chain(saving);
         let paths: Vec<&str> = paths.chain(self.new_directories.paths()).collect();
         Some(((*paths.iter().min()?).to_owned(), paths.len()))
     }
@@ -232,15 +232,15 @@ impl Recorder {
         let rules_check = recording
             .awaits_rules
             .then(|| Instant::now() + RULES_CHECK_INTERVAL);
-        let truncated = recording.truncated();
-        self.truncated = truncated.map(|skipped| skipped.path.clone()).collect();
-        let truncated_check =
-            (!self.truncated.is_empty()).then(|| Instant::now() + TRUNCATED_CHECK_INTERVAL);
+        let saving = recording.delayed();
+        self.saving = saving.map(|skipped| skipped.path.clone()).collect();
+        let saving_check =
+            (!self.saving.is_empty()).then(|| Instant::now() + SAVING_CHECK_INTERVAL);
         let timers = [
             self.pacer.due_at(),
             self.new_directories.due_at(),
             rules_check,
-            truncated_check,
+            saving_check,
         ];
         let due_at = timers.into_iter().flatten().min();
         let scope = std::mem::take(&mut recording.next_scope);
@@ -285,7 +285,7 @@ impl Recorder {
     fn check_pinned(&mut self, repository: &Repository, reporter: &mut Reporter<'_>) -> Result<()> {
         self.pacer = Pacer::default();
         self.new_directories = NewDirectories::default();
-        self.truncated.clear();
+        self.saving.clear();
         self.backoff.reset();
         self.monitor.scanned(Scope::ALL, None);
         let files = repository.index().files().count();

@@ -19,6 +19,7 @@
 //   files       Calls on single files
 //   reason      Why a path is not updated
 //   names       Path helpers, and reserved names
+//   markers     The names of office programs' markers
 //   error       The errors
 //   index       The tracked paths
 //   aliases     Other names of a file
@@ -40,6 +41,7 @@ mod directory;
 mod error;
 mod files;
 mod index;
+mod markers;
 mod names;
 mod occupant;
 mod parallel;

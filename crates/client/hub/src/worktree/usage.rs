@@ -9,27 +9,41 @@ use clock::UnixTime;
 
 use super::Worktree;
 use super::directory::Cursor;
-use super::names::{join, split};
+use super::markers::{markers_of, word_documents};
+use super::names::split;
 use super::writers::OpenFiles;
 use crate::fs::{read_cache, update_cache};
 
-const MARKERS_FORMAT: &str = "hub/markers/1";
+const MARKERS: &str = "markers";
+const MARKERS_FORMAT: &str = "hub/markers/2";
 /// The time, in seconds, for which a marker counts while no program has its document open.
 const MARKER_WAIT: u64 = 60;
 
-/// The use of files by other programs. The writers are listed once, when they are first needed.
+/// For each marker and its document: until when the document may have been open, in seconds since the
+/// epoch, and whether it was closed then.
+type Signs = BTreeMap<(String, String), (u64, bool)>;
+
+/// The use of files by other programs. Their open files are listed once, when they are first needed.
+/// Dropping this saves what it has seen of the marked documents.
 pub(super) struct Usage<'a> {
     pub(super) worktree: &'a Worktree,
     writers: OnceCell<OpenFiles>,
+    readers: OnceCell<OpenFiles>,
+    /// `None` until there is a marker.
+    signs: Option<Signs>,
 }
 
 impl<'a> Usage<'a> {
     pub(super) fn new(worktree: &'a Worktree) -> Self {
-        let writers = OnceCell::new();
-        Usage { worktree, writers }
+        Usage {
+            worktree,
+            writers: OnceCell::new(),
+            readers: OnceCell::new(),
+            signs: None,
+        }
     }
 
-    pub(super) fn is_in_use(&self, cursor: &mut Cursor, path: &str) -> bool {
+    pub(super) fn is_in_use(&mut self, cursor: &mut Cursor, path: &str) -> bool {
         self.is_marked(cursor, path) || self.is_held(cursor, path)
     }
 
@@ -41,58 +55,70 @@ impl<'a> Usage<'a> {
                 .is_ok_and(|file| writers.contains(&file))
     }
 
-    /// Whether `path` has a marker, and may have been open within [`MARKER_WAIT`].
-    pub(super) fn is_marked(&self, cursor: &mut Cursor, path: &str) -> bool {
+    fn is_open(&self, cursor: &mut Cursor, path: &str) -> bool {
+        let is_read = |file| self.readers.get_or_init(OpenFiles::readers).contains(&file);
+        cursor.metadata(path).is_ok_and(is_read) || self.is_held(cursor, path)
+    }
+
+    /// Whether `path` has a marker, and may have been open within [`MARKER_WAIT`]. A marker that fits
+    /// several documents belongs to the open ones, or else to all of them.
+    pub(super) fn is_marked(&mut self, cursor: &mut Cursor, path: &str) -> bool {
         let root = self.worktree.root();
-        let Some(marker) = self.worktree.marker_of(path) else {
-            return false;
-        };
+        let mut is_marked = false;
+        for marker in markers_of(root, path) {
+            let is_open = self.is_open(cursor, path);
+            if is_open || !word_documents(root, &marker).any(|other| self.is_open(cursor, &other)) {
+                is_marked |= self.observe(marker, path, is_open);
+            }
+        }
+        is_marked
+    }
+
+    /// Notes whether `document` is open now, and returns whether its `marker` still counts.
+    fn observe(&mut self, marker: String, document: &str, is_open: bool) -> bool {
+        let worktree = self.worktree;
         let now = UnixTime::now().seconds();
         let modified = |path: &str| {
-            let time = root.join(path).metadata().map_or(0, |file| file.mtime());
+            let time = worktree.root().join(path).metadata().map_or(0, |file| file.mtime());
             let time = u64::try_from(time).unwrap_or(0);
             if time > now + MARKER_WAIT { 0 } else { time }
         };
-        // For each marker: until when its document may have been open, and whether it was closed then.
-        let file = self.worktree.state_path("markers");
-        let mut known: BTreeMap<String, (u64, bool)> = read_cache(&file, MARKERS_FORMAT);
-        known.retain(|marker, _| root.join(marker).exists());
+        let read = || read_cache(&worktree.state_path(MARKERS), MARKERS_FORMAT);
+        let signs = self.signs.get_or_insert_with(read);
         let marked_at = modified(&marker);
-        let (until, is_closed) = known.entry(marker).or_default();
+        let (until, is_closed) = signs.entry((marker, document.to_owned())).or_default();
 
         // A save closes the document and writes a file beside it. Other changes of the directory
         // must not prolong the wait, so it counts only once after each sign of the program.
         if !*is_closed || marked_at > *until {
-            *until = marked_at.max(modified(split(path).0)).max(*until);
+            *until = marked_at.max(modified(split(document).0)).max(*until);
         }
-        let is_read = cursor
-            .metadata(path)
-            .is_ok_and(|at| OpenFiles::readers().contains(&at));
-        *is_closed = !is_read && !self.is_held(cursor, path);
+        *is_closed = !is_open;
         // Rounding spares most writes of the cache.
         let latest = now.next_multiple_of(5);
-        *until = latest.min(if *is_closed { *until } else { latest });
-        let is_marked = now <= *until + MARKER_WAIT;
-        update_cache(&file, MARKERS_FORMAT, &known).ok();
-        is_marked
+        *until = latest.min(if is_open { latest } else { *until });
+        now <= *until + MARKER_WAIT
+    }
+}
+
+impl Drop for Usage<'_> {
+    fn drop(&mut self) {
+        if let Some(signs) = &mut self.signs {
+            signs.retain(|(marker, _), _| self.worktree.root().join(marker).exists());
+            update_cache(&self.worktree.state_path(MARKERS), MARKERS_FORMAT, signs).ok();
+        }
     }
 }
 
 impl Worktree {
-    /// Returns the path of the marker that LibreOffice or Microsoft Office has put beside `path`.
+    /// Returns the path of a marker that LibreOffice or Microsoft Office has put beside `path`.
     pub fn marker_of(&self, path: &str) -> Option<String> {
-        let (parent, name) = split(path);
-        // Word leaves out up to two characters of the name.
-        let ends = name.char_indices().take(3).map(|(at, _)| &name[at..]);
-        let names = [format!(".~lock.{name}#")].into_iter();
-        let names = names.chain(ends.map(|end| format!("~${end}")));
-        let mut markers = names.map(|name| join(parent, &name));
-        markers.find(|marker| marker != path && self.root().join(marker).is_file())
+        markers_of(self.root(), path).next()
     }
 
     /// Returns how many of the files at `paths` are in use.
     pub fn count_in_use(&self, paths: &[&str]) -> usize {
-        let usage = Usage::new(self);
+        let mut usage = Usage::new(self);
         Cursor::new(self.root()).map_or(0, |mut cursor| {
             let is_in_use = |path: &&&str| usage.is_in_use(&mut cursor, path);
             paths.iter().filter(is_in_use).count()

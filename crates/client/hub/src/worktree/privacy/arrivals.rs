@@ -13,6 +13,7 @@ use super::files::anchor_of;
 use super::holds::Kind;
 use crate::worktree::changes::{Authorship, Cause, Change, Changes};
 use crate::worktree::index::Entry;
+use crate::worktree::markers::word_markers;
 use crate::worktree::names::{ancestors, join, split};
 use crate::worktree::{Error, Index, Reason};
 
@@ -38,13 +39,14 @@ impl Privacy<'_> {
         &mut self,
         changes: &Changes<'_>,
     ) -> Result<(), Error> {
-        // An editor's backup is ignored only while its original exists.
+        // An editor's backup or marker is ignored only while its original exists.
         let leaving = changes
             .iter()
             .filter(|change| change.to.is_none() || change.is_renamed);
         for Entry { path, .. } in leaving.filter_map(|change| change.from) {
             let (parent, name) = split(path);
-            for backup in [format!("{path}~"), join(parent, &format!("#{name}#"))] {
+            let backups = [format!("{path}~"), join(parent, &format!("#{name}#"))];
+            for backup in backups.into_iter().chain(word_markers(path)) {
                 if self.exists(&backup) && self.rule(&backup, false).is_some() {
                     self.holds.add(&backup, Kind::Ignored);
                 }

@@ -6,10 +6,11 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use crate::worktree::files::read_regular;
+use crate::worktree::markers::word_documents;
 use crate::worktree::names::{join, split};
 
 /// The names that [`is_editor_file`] examines.
-pub(super) const EDITOR_NAMES: [&str; 4] = ["4913", "*~", "#*#", ".#*"];
+pub(super) const EDITOR_NAMES: [&str; 5] = ["4913", "*~", "#*#", ".#*", "~$*"];
 const MAX_EMACS_LOCK: u64 = 256;
 /// The maximum age of an editor's temporary copy that counts as a save in progress. An older copy
 /// is treated as a leftover.
@@ -23,6 +24,10 @@ pub(super) fn is_editor_file(root: &Path, path: &str) -> bool {
     let metadata = |path: &str| fs::symlink_metadata(root.join(path));
     if name == "4913" {
         return metadata(path).is_ok_and(|file| file.is_file() && file.len() == 0);
+    }
+    // A missing marker is none, so that the deletion of a tracked one syncs.
+    if word_documents(root, path).next().is_some() {
+        return metadata(path).is_ok_and(|file| file.is_file());
     }
     let original = name
         .strip_suffix('~')

@@ -9,7 +9,7 @@ use unicode_normalization::UnicodeNormalization;
 use super::editors::EDITOR_NAMES;
 use crate::worktree::names::fold_case;
 
-pub(super) const DEFAULTS: [&str; 16] = [
+pub(super) const DEFAULTS: [&str; 17] = [
     "*.swp",
     "*.swo",
     "*.swn",
@@ -28,6 +28,8 @@ pub(super) const DEFAULTS: [&str; 16] = [
     // Browsers use these suffixes for downloads in progress.
     "*.part",
     "*.crdownload",
+    // Only root can read this directory, which is at the top of many disks.
+    "/lost+found",
     // `.git` is a reserved name and never synced. Ignoring it keeps `hub status` from
     // listing it as skipped.
     ".git",

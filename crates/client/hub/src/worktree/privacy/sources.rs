@@ -6,6 +6,7 @@ use super::excludes::{Ask, Top};
 use super::files::{self, Flaw, GIT_FILE_NAME, GLOBAL_FILE_NAME, Texts, anchor_of, directory_of};
 use super::lines::rules_in;
 use super::{Privacy, Rule, git};
+use crate::worktree::markers::WORD_PREFIX;
 use crate::worktree::names::{ancestors, join, split};
 use crate::worktree::{Index, parallel};
 
@@ -97,6 +98,7 @@ impl Privacy<'_> {
                 let matches = |rules| self.decide(rules, name, self.is_directory(&path)).is_some();
                 if self.previous.iter().chain([&self.matcher]).any(matches)
                     || path.ends_with(['~', '#'])
+                    || split(&path).1.starts_with(WORD_PREFIX)
                 {
                     self.emptied.insert(path);
                 } else {

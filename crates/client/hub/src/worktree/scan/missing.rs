@@ -12,6 +12,7 @@ use super::matching::{Matching, ProvenMoves};
 use super::walk::{Listing, SkipReason};
 use crate::worktree::directory::Cursor;
 use crate::worktree::index::Entry;
+use crate::worktree::markers::word_markers;
 use crate::worktree::names::{ancestors, fold_case, join, split};
 use crate::worktree::privacy::Privacy;
 use crate::worktree::usage::Usage;
@@ -155,10 +156,12 @@ pub(super) fn keep_marked_documents(
     matching: &Matching,
     pinned: &mut ProvenMoves,
 ) -> Result<bool, Error> {
-    let usage = Usage::new(worktree);
+    let mut usage = Usage::new(worktree);
     let mut cursor = Cursor::new(worktree.root()).map_err(Error::io("."))?;
     let mut is_visible = vec![true; listing.items.len()];
     let mut has_changed = false;
+    // No rule ignores Word's marker while its document is away.
+    let mut markers = HashSet::new();
     for (position, entry) in index.entries.iter().enumerate() {
         let item = matching.item_of[position];
         let has_left = item.is_none_or(|at| matching.is_moved(index, &listing.items, at, position));
@@ -173,11 +176,15 @@ pub(super) fn keep_marked_documents(
         if cursor.metadata(&entry.path).is_ok() {
             pinned.insert(entry.path.clone(), position);
         } else {
-            listing.skip(entry.path.clone(), SkipReason::Truncated);
+            listing.skip(entry.path.clone(), SkipReason::Marked);
+            markers.extend(word_markers(&entry.path));
             item.into_iter().for_each(|at| is_visible[at] = false);
         }
     }
     if has_changed {
+        for (item, is_visible) in listing.items.iter().zip(&mut is_visible) {
+            *is_visible &= item.is_directory || item.tracked.is_some() || !markers.contains(&item.path);
+        }
         listing.hide(index, is_visible);
     }
     Ok(has_changed)

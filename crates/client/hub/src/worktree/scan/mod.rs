@@ -236,6 +236,7 @@ impl<'a> Scan<'a> {
 
         scan.spare_moves_to_waiting_paths();
         scan.compare_contents();
+        scan.skip_unreadable_directories();
         scan.skip_held_contents();
         scan.skip_open_journals()?;
         scan.missing = scan.findings().classify(false);
@@ -822,6 +823,18 @@ impl<'a> Scan<'a> {
                     Content::Skipped
                 }
             };
+        }
+    }
+
+    /// Leaves out the new directories that cannot be listed. They would look empty elsewhere.
+    fn skip_unreadable_directories(&mut self) {
+        let skipped = self.listing.skipped.iter();
+        let unreadable = skipped.filter(|at| matches!(at.reason, SkipReason::UnreadableDirectory(_)));
+        let unreadable: HashSet<&str> = unreadable.map(|at| at.path.as_str()).collect();
+        for (position, item) in self.listing.items.iter().enumerate() {
+            if self.matching.entry_of[position].is_none() && unreadable.contains(&*item.path) {
+                self.contents[position] = Content::Skipped;
+            }
         }
     }
 

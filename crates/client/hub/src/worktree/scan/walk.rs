@@ -65,11 +65,19 @@ pub enum SkipReason {
     /// The file changed while it was being read. Its last recorded state is kept.
     #[error("changed while being read; record again")]
     Unstable,
-    /// A program has just emptied or removed the file, and still uses it. Its last recorded state is kept.
+    /// The directory is not ignored, and could not be listed. Its last recorded state is kept.
+    #[error("the directory is unreadable: {0}")]
+    UnreadableDirectory(io::ErrorKind),
+    /// A program has just emptied the file, and still uses it. Its last recorded state is kept.
     #[error(
-        "a program has emptied or removed it and still has it open or marked, so hub waits up to five minutes for its content"
+        "a program has emptied it and still has it open, so hub waits up to five minutes for its content"
     )]
     Truncated,
+    /// The document has left its path, but its marker still counts. Its last recorded state is kept.
+    #[error(
+        "it was moved or deleted beside an office program's marker, as during a save; close the document, or sync again in a minute"
+    )]
+    Marked,
     /// A file system was mounted or unmounted at the path. The last recorded state is kept.
     #[error("{MOUNT_CHANGED}")]
     MountChanged,
@@ -186,7 +194,8 @@ pub(super) fn walk(
             let directory = &all.items[position];
             let mut listing = Listing::default();
             if let Err(error) = walker.list(Some((position, directory)), &mut listing) {
-                listing.skip(directory.path.clone(), SkipReason::Unreadable(error.kind()));
+                let reason = walker.explain(directory, error.kind());
+                listing.skipped.extend(reason.map(|reason| SkippedPath { path: directory.path.clone(), reason }));
             }
             listing
         });
@@ -272,7 +281,8 @@ impl Walker<'_> {
         let directory_path = directory.map_or("", |(_, item)| &item.path);
         let entries = self.index.range_below(directory_path);
         let old_directory = directory.and_then(|(_, item)| self.old_path(item));
-        let children = fs::read_dir(self.root.join(directory_path))?;
+        // The dot also needs the permission to enter the directory.
+        let children = fs::read_dir(self.root.join(directory_path).join("."))?;
         let children: Vec<DirEntry> = children.collect::<io::Result<_>>()?;
 
         // A tracked marker does not count, or any member could stop the others from syncing a
@@ -296,6 +306,18 @@ impl Walker<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns how to report that `directory` cannot be listed, or `None` if it has nothing to sync.
+    fn explain(&self, directory: &Item, cause: io::ErrorKind) -> Option<SkipReason> {
+        let is_ignored = directory.rule.is_some_and(|rule| rule != Rule::Unusable);
+        let is_gone = matches!(cause, io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
+        let is_empty = directory.tracked.is_some() && self.index.range_below(&directory.path).is_empty();
+        if is_ignored || is_gone {
+            (is_gone || !is_empty).then_some(SkipReason::Unreadable(cause))
+        } else {
+            Some(SkipReason::UnreadableDirectory(cause))
+        }
     }
 
     /// Returns the path that `directory` has in the index, if the directory seems to have been
