@@ -317,7 +317,11 @@ pub(super) async fn status(
     let has_held_back_edit = skipped.clone().any(|skipped| {
         matches!(
             skipped.reason,
-            SkipReason::HeldBack | SkipReason::Excluded | SkipReason::UnusableRules(_) | SkipReason::UnreadableDirectory(_) | SkipReason::Marked
+            SkipReason::HeldBack
+                | SkipReason::Excluded
+                | SkipReason::UnusableRules(_)
+                | SkipReason::UnreadableDirectory(_)
+                | SkipReason::Marked
         )
     });
 

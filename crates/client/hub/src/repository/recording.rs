@@ -83,7 +83,8 @@ impl Recording {
     /// Returns the files that a later recording takes up, because a program may be saving them.
     pub(crate) fn delayed(&self) -> impl Iterator<Item = &SkippedPath> {
         let skipped = self.skipped.iter();
-        skipped.filter(|skipped| matches!(skipped.reason, SkipReason::Truncated | SkipReason::Marked))
+        skipped
+            .filter(|skipped| matches!(skipped.reason, SkipReason::Truncated | SkipReason::Marked))
     }
 
     /// Returns a sentence for each reason why changes stay unrecorded until the user acts.
@@ -91,7 +92,10 @@ impl Recording {
         let failed = self.skipped.iter().filter(|skipped| {
             matches!(
                 skipped.reason,
-                SkipReason::NoSpace | SkipReason::HeldBack | SkipReason::UnusableRules(_) | SkipReason::UnreadableDirectory(_)
+                SkipReason::NoSpace
+                    | SkipReason::HeldBack
+                    | SkipReason::UnusableRules(_)
+                    | SkipReason::UnreadableDirectory(_)
             )
         });
         let failed = failed.map(|SkippedPath { path, reason }| match reason {

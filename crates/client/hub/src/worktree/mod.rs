@@ -66,8 +66,8 @@ pub use self::names::{IGNORE_FILE, STATE_DIRECTORY};
 pub(crate) use self::names::{ancestors, fold_case, is_at_or_below, join, split};
 pub(crate) use self::privacy::Privacy;
 pub use self::privacy::{
-    Flaw, GIT_CACHE_TIME, MAX_GIT_RULES, MAX_RULES, Relaxation, Rule, RuleName, has_rules, is_ignore_file,
-    is_local_ignore_file, rule_for,
+    Flaw, GIT_CACHE_TIME, MAX_GIT_RULES, MAX_RULES, Relaxation, Rule, RuleName, has_rules,
+    is_ignore_file, is_local_ignore_file, rule_for,
 };
 pub use self::reason::Reason;
 pub use self::root::Worktree;

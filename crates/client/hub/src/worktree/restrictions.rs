@@ -43,7 +43,11 @@ impl Worktree {
         }
         let first: BTreeMap<NodeId, (Option<String>, u32)> = read_cache(&file, FIRST_FORMAT);
         let convert = |(node, (account, mode))| {
-            let restriction = Restriction { account, mode, replaced: None };
+            let restriction = Restriction {
+                account,
+                mode,
+                replaced: None,
+            };
             (node, restriction)
         };
         first.into_iter().map(convert).collect()

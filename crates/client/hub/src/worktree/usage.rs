@@ -79,7 +79,11 @@ impl<'a> Usage<'a> {
         let worktree = self.worktree;
         let now = UnixTime::now().seconds();
         let modified = |path: &str| {
-            let time = worktree.root().join(path).metadata().map_or(0, |file| file.mtime());
+            let time = worktree
+                .root()
+                .join(path)
+                .metadata()
+                .map_or(0, |file| file.mtime());
             let time = u64::try_from(time).unwrap_or(0);
             if time > now + MARKER_WAIT { 0 } else { time }
         };

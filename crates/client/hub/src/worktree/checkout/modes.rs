@@ -41,7 +41,11 @@ enum Toggle {
 }
 
 impl Modes {
-    pub(super) fn new(worktree: &Worktree, changes: &Changes<'_>, history: &impl BlobSource) -> Modes {
+    pub(super) fn new(
+        worktree: &Worktree,
+        changes: &Changes<'_>,
+        history: &impl BlobSource,
+    ) -> Modes {
         let private = changes.projection.iter().filter(|(_, entry)| entry.private);
         let private = private.map(|(_, entry)| (entry.node, history.is_own_creation(entry.node)));
         let private: HashMap<NodeId, bool> = private.collect();
@@ -91,9 +95,18 @@ impl Modes {
         let is_other_kind = |kind: FileType| kind.is_dir() != entry.is_directory();
         if remembered.is_none()
             && let Some(account) = self.arriving.get(&entry.node).cloned()
-            && cursor.file_type(&entry.path).is_ok_and(|kind| kind.is_none_or(is_other_kind))
+            && cursor
+                .file_type(&entry.path)
+                .is_ok_and(|kind| kind.is_none_or(is_other_kind))
         {
-            self.note(entry.node, Restriction { account, mode: 0o600, replaced: None });
+            self.note(
+                entry.node,
+                Restriction {
+                    account,
+                    mode: 0o600,
+                    replaced: None,
+                },
+            );
         }
         Some(remembered.unwrap_or(0o700) & 0o700)
     }
@@ -148,7 +161,12 @@ impl Modes {
     }
 
     /// Notes the restriction that `changes` leave on `entry`, and returns what its path needs.
-    fn plan(&mut self, cursor: &mut Cursor, entry: &Entry, changes: Vec<AccessChange>) -> Option<Toggle> {
+    fn plan(
+        &mut self,
+        cursor: &mut Cursor,
+        entry: &Entry,
+        changes: Vec<AccessChange>,
+    ) -> Option<Toggle> {
         let old = self.restrictions.get(&entry.node);
         let old = old.filter(|old| old.holds_for(entry)).cloned();
         let is_settled = match old {
@@ -180,7 +198,14 @@ impl Modes {
                 let found = found.ok().filter(|found| found.is_private() == Some(false));
                 let replaced = found.unwrap_or(entry.stat).mode;
                 let mode = replaced? & 0o600;
-                self.note(entry.node, Restriction { account, mode, replaced });
+                self.note(
+                    entry.node,
+                    Restriction {
+                        account,
+                        mode,
+                        replaced,
+                    },
+                );
                 Some(Toggle::Restrict)
             }
         }

@@ -309,7 +309,8 @@ impl Planner<'_> {
                     entry.stat = tracked
                         .filter(|old| {
                             old.stat.executable != stat.executable
-                                || (old.stat.identity == stat.identity && old.stat.mode != stat.mode)
+                                || (old.stat.identity == stat.identity
+                                    && old.stat.mode != stat.mode)
                         })
                         .map_or(stat, |old| old.stat);
                     if tracked.map_or(entry.is_executable() && !stat.executable, |old| {

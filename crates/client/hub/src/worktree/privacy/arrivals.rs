@@ -135,7 +135,8 @@ impl Privacy<'_> {
                 let anchor = anchor_of(&verdict.name.file);
                 let is_exempt = anchor.is_some() && authorship.is_own_creation(node);
                 let rules = index.blob_at(&anchor.unwrap_or(verdict.name.file));
-                let is_later = || rules.is_none_or(|rules| authorship.is_created_after(node, rules));
+                let is_later =
+                    || rules.is_none_or(|rules| authorship.is_created_after(node, rules));
                 arrival.was_ignored || (!is_exempt && is_later())
             });
             let is_held = self.scope(path, false).any(|(at, _)| self.is_held(at));

@@ -32,7 +32,11 @@ impl Top {
             let head = exclude_file(directory)
                 .and_then(|file| Some(file.parent()?.with_file_name("HEAD")));
             let is_valid = git.is_dir() || head.is_some_and(|head| head.exists());
-            return Some(if is_valid { Top::Repository } else { Top::Project });
+            return Some(if is_valid {
+                Top::Repository
+            } else {
+                Top::Project
+            });
         }
 
         let has_rules = |at: &Path| {
@@ -142,7 +146,11 @@ fn locate(git_directory: &Path, last: Option<&OsString>) -> Option<OsString> {
 
 impl Privacy<'_> {
     /// Whether `path` is ignored by the global excludes of a repository that names its own file.
-    pub(in crate::worktree) fn depends_on_repository(&self, path: &str, is_directory: bool) -> bool {
+    pub(in crate::worktree) fn depends_on_repository(
+        &self,
+        path: &str,
+        is_directory: bool,
+    ) -> bool {
         let repositories = &self.excludes.repositories;
         repositories.values().any(|file| !file.is_empty())
             && self
@@ -162,7 +170,11 @@ impl Privacy<'_> {
         match name.strip_suffix(GLOBAL_FILE_NAME) {
             Some(top) if flaw == Flaw::Unlocated => {
                 let git = format!("{top}.git");
-                if self.exists(&git) { git } else { [top, GIT_FILE_NAME].concat() }
+                if self.exists(&git) {
+                    git
+                } else {
+                    [top, GIT_FILE_NAME].concat()
+                }
             }
             _ => self.find_file(name, |text| text.is_err()),
         }
@@ -175,7 +187,9 @@ impl Privacy<'_> {
             return name.to_owned();
         };
         let files = self.excludes.files(name, &self.worktree.root().join(top));
-        let file = files.into_iter().find(|file| file.is_some() && is_meant(read_git_file(file.clone())));
+        let file = files
+            .into_iter()
+            .find(|file| file.is_some() && is_meant(read_git_file(file.clone())));
         let file = file.flatten().unwrap_or("core.excludesFile".into());
         file.display().to_string()
     }

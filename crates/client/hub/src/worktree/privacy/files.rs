@@ -45,7 +45,9 @@ pub enum Flaw {
     #[error("its lines end with CR (save it with LF or CRLF)")]
     CarriageReturns,
     /// git has failed, and has not answered before.
-    #[error("git fails to name the global excludes that go with it (try `git config core.excludesFile` there)")]
+    #[error(
+        "git fails to name the global excludes that go with it (try `git config core.excludesFile` there)"
+    )]
     Unlocated,
     /// Its new version waits for a rename.
     #[error("its new version waits for the rename of its directory (see `hub status`)")]
@@ -208,7 +210,10 @@ pub(super) fn read_parents(
     for (height, parent) in parents.skip(1) {
         let below = root.strip_prefix(parent).unwrap_or(root).to_string_lossy();
         let path = |name| "../".repeat(height) + name;
-        let global = (GLOBAL_FILE_NAME, read_global(&path(GLOBAL_FILE_NAME), parent));
+        let global = (
+            GLOBAL_FILE_NAME,
+            read_global(&path(GLOBAL_FILE_NAME), parent),
+        );
         for (name, text) in read_git(parent).into_iter().chain([global]) {
             let text = text.and_then(|text| {
                 let patterns = Patterns::compile(&text, folds_case).ok_or(Flaw::TooComplex)?;

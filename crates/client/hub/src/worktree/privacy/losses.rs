@@ -4,8 +4,8 @@
 use std::collections::{BTreeSet, HashMap};
 
 use super::arrivals::Arrival;
-use super::files::{Texts, directory_of, has_rules, is_ignore_file, is_local_ignore_file};
 use super::files::{GIT_FILE_NAME, anchor_of, text_of, with_literal_braces};
+use super::files::{Texts, directory_of, has_rules, is_ignore_file, is_local_ignore_file};
 use super::lines::{
     anchored, from_above, lines_below, patterns_in, relative_to, retain_rules, rules_in,
 };

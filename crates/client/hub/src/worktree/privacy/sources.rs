@@ -83,7 +83,9 @@ impl Privacy<'_> {
         let gone: BTreeSet<String> = gone
             .map(|file| anchor_of(file).unwrap_or_else(|| file.clone()))
             .collect();
-        let gone = gone.iter().filter_map(|file| file.strip_suffix("/.gitignore"));
+        let gone = gone
+            .iter()
+            .filter_map(|file| file.strip_suffix("/.gitignore"));
         let deleted = gone.filter(|at| {
             let mut below = new.entries[new.range_below(at)].iter();
             old.range_below(at).len() > 1
@@ -143,7 +145,8 @@ impl Privacy<'_> {
     fn read_parents(&mut self, ask: Ask) -> Vec<files::Reading> {
         let root = self.worktree.root();
         files::read_parents(root, self.folds_case, |name, directory| {
-            self.excludes.read(name, directory, Top::of(root, directory), ask)
+            self.excludes
+                .read(name, directory, Top::of(root, directory), ask)
         })
     }
 

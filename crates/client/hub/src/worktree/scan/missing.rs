@@ -183,7 +183,8 @@ pub(super) fn keep_marked_documents(
     }
     if has_changed {
         for (item, is_visible) in listing.items.iter().zip(&mut is_visible) {
-            *is_visible &= item.is_directory || item.tracked.is_some() || !markers.contains(&item.path);
+            *is_visible &=
+                item.is_directory || item.tracked.is_some() || !markers.contains(&item.path);
         }
         listing.hide(index, is_visible);
     }

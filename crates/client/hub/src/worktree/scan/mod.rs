@@ -829,7 +829,8 @@ impl<'a> Scan<'a> {
     /// Leaves out the new directories that cannot be listed. They would look empty elsewhere.
     fn skip_unreadable_directories(&mut self) {
         let skipped = self.listing.skipped.iter();
-        let unreadable = skipped.filter(|at| matches!(at.reason, SkipReason::UnreadableDirectory(_)));
+        let unreadable =
+            skipped.filter(|at| matches!(at.reason, SkipReason::UnreadableDirectory(_)));
         let unreadable: HashSet<&str> = unreadable.map(|at| at.path.as_str()).collect();
         for (position, item) in self.listing.items.iter().enumerate() {
             if self.matching.entry_of[position].is_none() && unreadable.contains(&*item.path) {

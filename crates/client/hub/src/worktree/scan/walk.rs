@@ -195,7 +195,10 @@ pub(super) fn walk(
             let mut listing = Listing::default();
             if let Err(error) = walker.list(Some((position, directory)), &mut listing) {
                 let reason = walker.explain(directory, error.kind());
-                listing.skipped.extend(reason.map(|reason| SkippedPath { path: directory.path.clone(), reason }));
+                listing.skipped.extend(reason.map(|reason| SkippedPath {
+                    path: directory.path.clone(),
+                    reason,
+                }));
             }
             listing
         });
@@ -311,8 +314,12 @@ impl Walker<'_> {
     /// Returns how to report that `directory` cannot be listed, or `None` if it has nothing to sync.
     fn explain(&self, directory: &Item, cause: io::ErrorKind) -> Option<SkipReason> {
         let is_ignored = directory.rule.is_some_and(|rule| rule != Rule::Unusable);
-        let is_gone = matches!(cause, io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
-        let is_empty = directory.tracked.is_some() && self.index.range_below(&directory.path).is_empty();
+        let is_gone = matches!(
+            cause,
+            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+        );
+        let is_empty =
+            directory.tracked.is_some() && self.index.range_below(&directory.path).is_empty();
         if is_ignored || is_gone {
             (is_gone || !is_empty).then_some(SkipReason::Unreadable(cause))
         } else {
