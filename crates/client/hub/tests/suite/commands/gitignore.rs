@@ -8,7 +8,7 @@ use super::fixture::{Directory, assert_contains, quoted_command};
 fn nested_files_apply_without_a_repository_and_hubignore_overrides_them() {
     let directory = Directory::new();
     directory.shell(
-        r"set -e; mkdir -p app/build dist ~/.config/git; echo readme > ~/.config/git/ignore
+        r"set -e; mkdir -p app/build dist
         printf '.env\n*.log\n/dist/\n' > .gitignore; printf '/build\r\n!keep.log\r\n' > app/.gitignore
         touch readme .env a.log build dist/site app/{.env,a.log,keep.log,build/out}
         hub init; echo '!dist/' > .hubignore; hub sync",
@@ -321,34 +321,51 @@ fn git_is_not_asked_about_synced_files_that_look_like_a_repository() {
 
 #[test]
 #[ignore = "needs git"]
-fn the_manuals_recipe_for_a_git_project_on_two_devices_changes_no_file() {
+fn the_manuals_recipe_for_a_git_project_on_two_devices_gives_both_the_same_status() {
     testkit::services::require("git");
     let manual = include_str!("../../../../../../docs/hub.md");
     let (_, section) = manual
         .split_once("### A git project on two devices")
         .unwrap();
-    let mut blocks = section
+    let recipes: Vec<&str> = section
         .split("```")
-        .filter_map(|part| part.strip_prefix("sh\n"));
+        .filter_map(|part| part.strip_prefix("sh\n"))
+        .collect();
     let (laptop, desktop) = Directory::pair(&["app/main.c", "app/notes"]);
     laptop.shell(
         "set -e; git config --global user.name test; git config --global user.email test@example.com
-        git init -q --bare ~/origin; cd app; git init -b main; git remote add origin ~/origin",
+        git init -q --bare ~/origin; cd app; git init -b main; git remote add origin ~/origin
+        echo '*.pem' > .gitignore; touch {key,mine}.pem; git add -f .",
     );
 
-    for round in 0..2 {
+    // hub neither records what it ignores, nor writes a link to the outside.
+    for round in 0..3 {
         laptop.shell(&format!(
-            "set -e; cd app; echo {round} | tee main.c new{round}; git add .; git commit -m change
+            "set -e; cd app; echo {round} | tee main.c new{round} key.pem 'ä {round}.pem' Thumbs.db
+            ln -sfn /opt/{round} link; git add -f .; git commit -m change
             git push -u origin main; echo uncommitted >> notes; hub sync"
         ));
-        let version = desktop.sync();
-        let recipe = blocks.next().unwrap();
+        desktop.sync();
+        let recipe = recipes[round.min(1)];
         desktop.shell(&format!("set -e; cd app; URL=~/origin\n{recipe}"));
         let state = "cd app && git rev-parse HEAD && git status --short --branch";
         assert_eq!(desktop.shell(state), laptop.shell(state));
         assert_contains(&desktop.shell(state), " M notes");
-        assert_eq!(desktop.sync(), version);
+        assert_eq!(desktop.read("app/key.pem"), laptop.read("app/key.pem"));
+        desktop.sync();
+        laptop.sync();
+        assert_eq!(desktop.shell(state), laptop.shell(state));
+        assert_eq!(laptop.shell("cd app && git status --short"), " M notes\n");
+        assert_eq!(desktop.status()["conflicts"], json!([]));
     }
+
+    // The recipe overwrites no edit that only this device has, whether or not it is committed.
+    desktop.shell(
+        "cd app; echo own | tee mine.pem key.pem; git commit -m unpushed mine.pem; hub sync",
+    );
+    laptop.shell("cd app; echo 2 > key.pem; git commit -am change; git push");
+    desktop.shell(&format!("set -e; cd app\n{}", recipes[1]));
+    assert_eq!(desktop.shell("cat app/{mine,key}.pem"), "own\nown\n");
 }
 
 #[tokio::test]

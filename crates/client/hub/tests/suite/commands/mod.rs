@@ -10,6 +10,7 @@ mod exclusions;
 mod file_systems;
 mod fixture;
 mod gitignore;
+mod global_excludes;
 mod held_files;
 mod ignore_rules;
 mod joining;

@@ -275,3 +275,50 @@ fn a_save_through_a_backup_is_concurrent_with_the_waiting_edit() {
         assert_eq!(a.files(), b.files());
     }
 }
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn words_marker_stays_on_its_device_but_a_file_without_a_document_syncs() {
+    let (a, b) = Directory::pair(&["report.docx", "sheet.xlsx"]);
+    a.shell(r"touch ~\$port.docx ~\$sheet.xlsx ~\$100.txt ~\$rt.docx && hub sync");
+    let shared = "report.docx\nsheet.xlsx\n~$100.txt\n~$rt.docx\n";
+    assert_eq!(a.run(&["ls"]), shared);
+
+    // Word saves by moving the document away.
+    a.shell("mv report.docx ../saving && ! hub sync && mv ../saving report.docx && hub sync");
+    assert_eq!(a.run(&["ls"]), shared);
+
+    // A tracked marker, as an earlier hub has left them, goes when Word removes it.
+    a.shell(r"touch 100.txt && hub sync && rm ~\$100.txt && hub sync");
+    b.sync();
+    assert_eq!(b.shell("ls | grep '~'"), "~$rt.docx\n");
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_marker_that_fits_several_documents_delays_the_open_one_or_else_all() {
+    let documents = ["export.docx", "report.docx"];
+    for open in [&documents[..0], &documents[1..], &documents] {
+        let (a, b) = Directory::pair(&documents);
+        b.write("~$port.docx", "editor");
+        let _readers = Vec::from_iter(
+            open.iter()
+                .map(|path| File::open(b.root.join(path)).unwrap()),
+        );
+        a.shell("echo new | tee *.docx && hub sync");
+        b.error(&["sync"]);
+        let delayed = if open.is_empty() { &documents } else { open };
+        assert_eq!(column(&b.status()["unmaterialized"], "path"), delayed);
+    }
+}
+
+#[test]
+fn a_sync_fails_while_a_marker_delays_the_users_own_change() {
+    for change in ["mv plan other && echo edit >> other", "rm plan"] {
+        let directory = Directory::with_files(&["plan"]);
+        directory.shell(&format!("touch -d '1 month ago' .~lock.plan# && {change}"));
+        assert_contains(&directory.error(&["sync"]), "\"plan\" is not recorded yet");
+        directory.shell("rm .~lock.plan# && hub sync");
+        assert!(!directory.run(&["ls"]).contains("plan"));
+    }
+}

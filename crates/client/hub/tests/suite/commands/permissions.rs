@@ -76,6 +76,38 @@ fn my_devices_follow_my_modes_whatever_another_account_does() {
     }
 }
 
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_lift_needs_a_path_that_everyone_can_read_and_gives_back_the_replaced_mode() {
+    let (a, b) = Directory::pair(&["page", "run", "team/file"]);
+    let change = |script: &str| {
+        a.shell(&format!("set -e; {script}; hub sync"));
+        b.shell("umask 022 && hub sync");
+        b.shell("stat -c %a key vault door page run team | xargs")
+    };
+    b.shell("chmod 640 page run && chmod 2770 team && hub sync");
+    let private = "600 700 700 600 700 2700\n";
+    assert_eq!(
+        change(
+            "chmod go= page run team; chmod u+x run; umask 077; touch key; mkdir vault; mkdir -m 711 door"
+        ),
+        private
+    );
+
+    let version = a.sync();
+    assert_eq!(
+        change("chmod 640 key page; chmod 711 vault; chmod 750 team"),
+        private
+    );
+    assert_eq!(a.sync(), version);
+    assert_eq!(change("chmod a+rX *"), "644 755 755 640 750 2770\n");
+
+    // The folder no longer marks the path private, so there is nothing to lift.
+    let version = a.sync();
+    change("chmod 640 page; hub sync; chmod 644 page");
+    assert_eq!(a.sync(), version);
+}
+
 #[cfg(target_os = "linux")]
 mod acls {
     use rustix::fs::{XattrFlags, getxattr, setxattr};

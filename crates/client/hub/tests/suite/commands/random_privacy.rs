@@ -3,14 +3,20 @@
 //! - No line that was written to a private path is in the folder, unless its user has let it go.
 //! - No link has come to lead to such a line.
 //! - After `Synced`, a visible rule ignores each file that the folder lacks, or it is left over.
+//! - No path has a mode that its user did not give it, unless that is [private](modes).
 //! - A shared file that its user has moved to a waiting path is still in the folder.
 //!
 //! In the end, no line is lost that no user has overwritten or deleted, and a file that only its
 //! owner could read is so on both devices.
 //!
+//! Only the laptop has `.git`, and both devices have the same global excludes.
+//!
 //! The model knows less than hub does. It calls a line private only where the rule certainly does.
 
 #![allow(clippy::print_stdout, reason = "the steps are shown when a test fails")]
+
+mod modes;
+mod scenes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -24,11 +30,12 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use rand::{RngExt, SeedableRng};
 
+use self::modes::Access;
 use super::fixture::{Directory, text};
 use super::watch::Watcher;
 
 const DIRECTORIES: [&str; 5] = ["", "app/", "lib/", "shop/", "app/sub/"];
-const NAMES: [&str; 5] = [".env", "a.key", "app.log", "note", "todo"];
+const NAMES: [&str; 6] = [".env", ".envrc", "a.key", "app.log", "note", "todo"];
 const RULE_FILES: [&str; 4] = [
     ".hubignore",
     ".gitignore",
@@ -36,13 +43,14 @@ const RULE_FILES: [&str; 4] = [
     "lib/.gitignore",
 ];
 /// Each line, with the name that it concerns.
-const RULES: [(&str, &str); 7] = [
+const RULES: [(&str, &str); 8] = [
     (".env", ".env"),
     ("*.key", "a.key"),
     ("*.log", "app.log"),
     ("/app/note", "note"),
     ("/sub/todo", "todo"),
     ("!.env", ".env"),
+    ("!.envrc", ".envrc"),
     ("!a.key", "a.key"),
 ];
 const HOSTILE: usize = 2;
@@ -60,9 +68,13 @@ fn all_paths() -> impl Iterator<Item = String> {
 fn is_ignored(root: &Path, path: &str) -> bool {
     let parents = Path::new(path).ancestors().skip(1);
     let git_files = parents.map(|parent| root.join(parent).join(".gitignore"));
+    // No line of the global excludes has a slash, so it does not matter where they start.
+    let is_in_project = root.join(".git").exists() || git_files.clone().any(|file| file.exists());
+    let global = is_in_project.then(|| root.with_file_name("excludes"));
     let verdict = [root.join(".hubignore")]
         .into_iter()
         .chain(git_files)
+        .chain(global)
         .find_map(|file| {
             let mut builder = GitignoreBuilder::new(file.parent().unwrap());
             builder.add(&file);
@@ -141,10 +153,10 @@ impl Device {
         paths
     }
 
-    /// The regular files, apart from the ignore files.
+    /// The regular files, apart from the ignore files and those whose modes change.
     fn files(&self) -> Vec<String> {
         let mut files = self.paths(fs::Metadata::is_file);
-        files.retain(|path| !path.contains("ignore"));
+        files.retain(|path| !path.contains("ignore") && !path.starts_with("vault"));
         files
     }
 
@@ -218,12 +230,15 @@ struct World {
     /// Whether the account has renamed a directory since then.
     has_renamed: bool,
     private_writes: usize,
+    access: [Access; 3],
 }
 
 impl World {
     fn new(seed: u64) -> World {
         let (laptop, hostile) = Directory::members(&["app/sub/readme", "lib/readme"]);
         laptop.shell("echo | tee app/sub/readme lib/readme");
+        laptop.shell(&format!("mkdir .git; {}", modes::SETUP));
+        let access = Access::initial(laptop.mode("vault/page"), laptop.mode("vault/room"));
         laptop.shell(r"printf '.env\n/app/note\n' > .gitignore; echo '*.log' > .hubignore; printf '*.key\n/sub/todo\n' > app/.gitignore; hub sync");
         let desktop = laptop.sibling("desktop");
         desktop.run(&[
@@ -244,7 +259,9 @@ impl World {
             loosened: BTreeSet::new(),
             has_renamed: false,
             private_writes: 0,
+            access,
         };
+        world.add_global_rule(".envrc");
         (0..3).for_each(|at| world.sync(at));
         world
     }
@@ -261,10 +278,10 @@ impl World {
     }
 
     fn step(&mut self) {
-        let at = *[0, 0, 0, 1, HOSTILE, HOSTILE]
+        let at = *[0, 0, 0, 1, 1, HOSTILE, HOSTILE]
             .choose(&mut self.random)
             .unwrap();
-        let choice = self.random.random_range(0..20);
+        let choice = self.random.random_range(0..26);
         print!("device {at}: ");
         match choice {
             0..=5 if at == HOSTILE => self.plant(),
@@ -278,6 +295,12 @@ impl World {
             16 if at != HOSTILE => self.unpack(at),
             17 => self.delete(at),
             18 => self.converge(),
+            19 | 20 => self.change_modes(at),
+            21 if at != HOSTILE => self.receive_project(at),
+            22 if at != HOSTILE => self.reconfigure_git(at),
+            // `watch` would go on with the last rules for some seconds after the failure.
+            23 if at != HOSTILE && !self.is_watched => self.break_git(at),
+            24 if at != HOSTILE => self.delay_rename(at),
             _ => {}
         }
         println!();
@@ -378,6 +401,9 @@ impl World {
             if added.is_none_or(|added| added.iter().any(|line| line.starts_with('!'))) {
                 self.loosen(name);
             }
+        }
+        if lines.is_empty() && at != HOSTILE {
+            self.loosen(".envrc");
         }
 
         let root = &self.devices[at].directory.root;
@@ -663,6 +689,7 @@ impl World {
         (0..steps).for_each(|_| self.step());
         self.converge();
         self.sync(HOSTILE);
+        self.check_modes();
 
         let lines: BTreeSet<String> = self.devices.iter().flat_map(Device::all_lines).collect();
         assert_eq!(&self.alive - &lines, BTreeSet::new(), "lost lines");

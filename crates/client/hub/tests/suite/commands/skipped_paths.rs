@@ -1,7 +1,7 @@
-//! Every command that writes files reports the paths that it could not write. The tests rely on
+//! Every command that writes files reports the paths that it could not write or read. The tests rely on
 //! the maximum length of a path on Linux.
 
-use super::fixture::{Directory, assert_contains, text};
+use super::fixture::{Directory, assert_contains, quoted_command, text};
 
 /// Returns a working directory, and an empty directory whose own path is so long that it cannot
 /// hold the two files below `deep`.
@@ -68,4 +68,46 @@ fn a_clone_reports_a_path_that_a_symlink_occupies() {
     let report = target.run(&["clone", &text(&source.status()["space"]), ".", "--merge"]);
     assert_contains(&report, "Partly cloned");
     assert_contains(&report, "\"taken\" is not updated: an ignored or untracked");
+}
+
+/// Syncs without root's right to read everything, and returns the exit code and the output.
+fn sync_as_user(directory: &Directory) -> String {
+    directory.shell(
+        "test $UID = 0 && user='setpriv --inh-caps=-all --bounding-set=-dac_override,-dac_read_search'
+        $user hub sync --mirror ../drive 2>&1; echo exit $?",
+    )
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn an_unreadable_directory_fails_the_sync_until_a_rule_ignores_it() {
+    for (script, outcome) in [
+        (
+            "mkdir 'my data'; touch 'my data/file'; chmod 0 my*",
+            "Synced",
+        ),
+        (
+            "mkdir 'my data'; touch 'my data/file'; chmod 600 my*",
+            "Synced",
+        ),
+        ("mkdir 'my data'; hub sync; chmod 0 my*", "Synced"),
+        (
+            "mkdir 'my data'; touch 'my data/file'; hub sync; chmod 0 my*",
+            "Partly synced",
+        ),
+    ] {
+        let directory = Directory::with_files(&[]);
+        directory.shell(&format!("mkdir -m 0 lost+found; {script}"));
+        let tracked = directory.run(&["ls"]);
+        let report = sync_as_user(&directory);
+        assert_contains(&report, "exit 1");
+        assert!(!report.contains("lost+found"), "{report}");
+        assert_eq!(directory.run(&["ls"]), tracked);
+
+        directory.write(".hubignore", quoted_command(&report, "/my"));
+        let report = sync_as_user(&directory);
+        assert_contains(&report, "exit 0");
+        assert_contains(&report, &format!("{outcome} at"));
+        directory.shell("chmod 700 *");
+    }
 }

@@ -4,6 +4,8 @@
 //!
 //! Most tests keep using the same device, so damage from one kill would also affect later rounds.
 
+mod outcomes;
+
 use std::fs;
 use std::process::Command;
 

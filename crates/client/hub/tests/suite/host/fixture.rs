@@ -178,6 +178,7 @@ impl Device {
     pub fn isolate(&self, mut command: Command) -> Command {
         command.env("HOME", &self.home);
         command.env_remove("HOLDFAST_MEMBER");
+        command.env_remove("XDG_CONFIG_HOME");
         command.env("XDG_DATA_HOME", &self.home);
         command.env("HOLDFAST_MEMBER_STATE", self.home.join("state"));
         command.env("HOLDFAST_PASSPHRASE", "");
