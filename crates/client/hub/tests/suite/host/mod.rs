@@ -20,4 +20,6 @@ mod redials;
 mod replay;
 mod setup;
 mod small_files;
+#[cfg(target_os = "linux")]
+mod ssh;
 mod sync;
