@@ -184,6 +184,7 @@ impl Site {
         self.populate_kept_rule();
         self.populate_links();
         self.populate_left_over();
+        self.populate_replaced_mode();
 
         self.run(
             "host",
@@ -421,6 +422,9 @@ impl Site {
         }
         if self.root.join("shop").exists() {
             self.check_left_over();
+        }
+        if self.root.join("team").exists() {
+            self.check_replaced_mode();
         }
         if self.root.join("linked").exists() {
             self.check_links();

@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::Command;
 
 use super::Site;
-use crate::support::expect_failure;
+use crate::support::{expect_failure, expect_success};
 
 impl Site {
     pub(super) fn populate_hub_state(&self) {
@@ -114,6 +114,42 @@ impl Site {
         let status = self.run("otto", "hub -C shop-copy status");
         assert!(status.contains("Left over"), "{status}");
         assert_eq!(self.run("otto", "hub -C shop-copy ls"), "draft.txt\n");
+    }
+
+    /// A mode that a checkout has replaced, and global excludes that git no longer names.
+    pub(super) fn populate_replaced_mode(&self) {
+        self.run("nora", &format!("hub init team --host {}", self.url()));
+        self.write("team/.gitignore", "");
+        self.write("team/plan.txt", "plan\n");
+        self.set_mode("team/plan.txt", 0o644);
+        self.share("nora", "team", "nora", "team-copy");
+        self.set_mode("team-copy/plan.txt", 0o640);
+        self.set_mode("team/plan.txt", 0o600);
+        self.run("nora", "hub -C team sync");
+
+        std::fs::create_dir_all(self.root.join("config/git")).unwrap();
+        self.write("config/git/ignore", ".envrc\n");
+        self.sync_with_config("team-copy", "config");
+    }
+
+    pub(super) fn check_replaced_mode(&self) {
+        self.set_mode("team/plan.txt", 0o644);
+        self.run("nora", "hub -C team sync");
+        self.write("team-copy/.envrc", "secret\n");
+        self.sync_with_config("team-copy", "missing");
+        let plan = self.root.join("team-copy/plan.txt").metadata().unwrap();
+        assert_eq!(plan.permissions().mode() & 0o777, 0o640);
+        assert_eq!(
+            self.run("nora", "hub -C team-copy ls"),
+            ".gitignore\nplan.txt\n"
+        );
+    }
+
+    /// Syncs `folder` with the folder `config` in place of the user's configuration of git.
+    fn sync_with_config(&self, folder: &str, config: &str) {
+        let mut hub = self.command("nora", &format!("hub -C {folder} sync"));
+        hub.env("HOME", &self.root);
+        expect_success(hub.env("XDG_CONFIG_HOME", self.root.join(config)));
     }
 
     fn set_mode(&self, name: &str, mode: u32) {
