@@ -1,7 +1,7 @@
 //! Moving spaces between hosts with `holdfast export` and `holdfast import`.
 
 use std::path::Path;
-use std::process::Output;
+use std::process::{Output, Stdio};
 
 use futures::TryStreamExt;
 use minca_record::constitution::Visibility;
@@ -10,8 +10,9 @@ use rows::{OpenedSpace, StoredVersion};
 use server::config::Config;
 use server::storage::recovery;
 use store::postgres::{PostgresOptions, migrate};
-use store::{PostgresReader, SpaceReader, SqliteReader};
+use store::{SpaceExport, Store};
 use testkit::postgres_server::Server;
+use tokio::io::AsyncReadExt;
 
 use crate::support::{
     BINARY, FileFixture, Initiator, Kit, PopulatedHost, WAIT, back_up, body, content,
@@ -39,11 +40,10 @@ async fn run(kit: &Kit, command: &[&str]) -> String {
 
 /// The host-independent stored state of a space, sorted for comparison.
 async fn stored_state(config: &Config, space: ContentId) -> (OpenedSpace, Vec<StoredVersion>) {
-    let mut reader = SqliteReader::open(&config.data).await.unwrap();
-    let versions = reader.all_versions(&space).await.unwrap();
-    let mut versions: Vec<_> = versions.try_collect().await.unwrap();
+    let store = Store::observe_sqlite(&config.data).await.unwrap();
+    let export = SpaceExport::start(&store, &space).await.unwrap();
+    let mut versions: Vec<_> = export.versions().try_collect().await.unwrap();
     versions.sort_by_key(|version| version.id);
-    let store = reader.into_store();
     let mut opened = store.open_space(&space).await.unwrap().unwrap();
     opened.sums.sort_by(|(a, _), (b, _)| a.cmp(b));
     opened.access.sort_by_key(|version| version.id);
@@ -104,6 +104,87 @@ async fn a_space_exported_from_a_running_host_is_identical_after_import() {
         target.finish().await;
         source.kit.finish().await;
     }
+}
+
+/// Adds more records than an export reads at once, and returns their keys.
+async fn add_large_records(source: &mut PopulatedHost) -> Vec<String> {
+    let text = "a large record. ".repeat(10_000);
+    let keys = (0..60).map(|_| {
+        let version = source.device.create("app.note", body(&text), now());
+        version.unwrap().key().to_owned()
+    });
+    let keys = keys.collect();
+    source.kit.sync(&mut source.device).await;
+    keys
+}
+
+/// Exports the space to a pipe, which is not read while `meanwhile` runs.
+async fn export_with_pause(
+    source: &mut PopulatedHost,
+    meanwhile: impl AsyncFnOnce(&mut PopulatedHost),
+) -> Output {
+    let mut program = tokio::process::Command::new(BINARY);
+    program.args(["export", &source.space.id().to_string(), "--to", "-"]);
+    program.arg("--data").arg(&source.kit.config().data);
+    program.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut export = program.kill_on_drop(true).spawn().unwrap();
+    let mut start = vec![0; 20_000];
+    let stdout = export.stdout.as_mut().unwrap();
+    stdout.read_exact(&mut start).await.unwrap();
+
+    meanwhile(source).await;
+    let mut output = export.wait_with_output().await.unwrap();
+    output.stdout.splice(..0, start);
+    output
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_paused_export_holds_no_snapshot_and_has_the_records_that_were_edited_meanwhile() {
+    let mut source = populate(Kit::start().await, Visibility::Private, 10).await;
+    let keys = add_large_records(&mut source).await;
+    let edit = async |source: &mut PopulatedHost| {
+        // The edits depend on an access change that is later than the export's start.
+        let (carol, _) = new_account_with_space(Visibility::Public);
+        let assign = minca_client::access::assign(&carol.did().to_string(), "editor");
+        source.device.write(assign, now()).unwrap();
+        for (key, text) in keys[50..].iter().flat_map(|key| [(key, "a"), (key, "b")]) {
+            source.device.edit(key, body(text), now()).unwrap();
+        }
+        source.kit.sync(&mut source.device).await;
+        let wal = source.kit.config().data.join("holdfast.sqlite-wal");
+        testkit::eventually!(wal.metadata().unwrap().len() == 0);
+    };
+    let output = export_with_pause(&mut source, edit).await;
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, output.stdout).unwrap();
+    let mut target = Kit::start().await;
+    target.register_secret(source.space.id().to_string());
+    run(&target, &["import", file.path().to_str().unwrap()]).await;
+    target.until_restored(1).await;
+    assert_serves_all(&mut target, &source).await;
+    target.finish().await;
+    source.kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_erasure_during_an_export_fails_it_and_leaves_no_manifest() {
+    let mut source = populate(Kit::start().await, Visibility::Public, 10).await;
+    add_large_records(&mut source).await;
+    let erase = async |source: &mut PopulatedHost| {
+        let id = source.space.id().to_string();
+        run(&source.kit, &["carry", "remove", "--delete", &id]).await;
+    };
+    let output = export_with_pause(&mut source, erase).await;
+    let errors = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success(), "{errors}");
+    assert!(errors.contains("during the export"), "{errors}");
+    assert!(!String::from_utf8_lossy(&output.stdout).contains("export.json"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -207,7 +288,7 @@ async fn an_unpacked_export_from_postgres_can_be_restored_as_a_bucket() {
     target.until_restored(2).await;
     assert_serves_all(&mut target, &source).await;
 
-    let mut reader = PostgresReader::open(&options).await.unwrap();
+    let reader = Store::open_postgres(&options).await.unwrap();
     let stored = reader
         .space_status(&source.space.id())
         .await

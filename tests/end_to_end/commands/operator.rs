@@ -217,10 +217,7 @@ async fn an_unreachable_host_is_not_mistaken_for_a_stopped_one() {
             );
         }
     }
-    let store = store::SqliteReader::open(folder)
-        .await
-        .unwrap()
-        .into_store();
+    let store = store::Store::observe_sqlite(folder).await.unwrap();
     assert!(store::Store::pause_state(&store).await.unwrap().is_paused);
     host.kill();
     assert!(

@@ -15,6 +15,25 @@ use crate::support::{
 };
 
 #[tokio::test]
+async fn migrate_names_the_holder_of_a_lock_and_how_long_it_tries() {
+    use sqlx::{Connection, PgConnection};
+
+    let server = Server::start();
+    migrate_with_shards(&server, 1).await;
+    let url = format!("{}&application_name=psql", server.url());
+    let mut holder = PgConnection::connect(&url).await.unwrap();
+    let lock = sqlx::raw_sql("BEGIN; LOCK _sqlx_migrations");
+    lock.execute(&mut holder).await.unwrap();
+
+    let folder = tempfile::tempdir().unwrap();
+    let mut migrate = holdfast(folder.path(), "migrate --lock-wait 2s");
+    let output = crate::support::expect_failure(migrate.args(["--store-url", &server.url()]));
+    for text in ["(psql) holds. Trying for 2 seconds", "(psql) still holds"] {
+        assert!(output.contains(text), "{output}");
+    }
+}
+
+#[tokio::test]
 async fn serve_and_migrate_wait_for_a_database_that_is_down_and_then_read_only() {
     const DOWN: &str = "socket does not exist";
     let mut server = Server::start();

@@ -1,7 +1,9 @@
-//! A host on SQLite erases what it deletes, gives the space back, and survives a full disk.
+//! A host on SQLite erases what it deletes, gives the space back, and survives a full disk,
+//! another program's locks and a moved file.
 
+use std::io::Read;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use clock::UnixTime;
 use minca_client::advanced::replica::Replica;
@@ -9,10 +11,11 @@ use minca_record::constitution::Visibility;
 use minca_record::url::NodeUrl;
 use testkit::eventually;
 use testkit::small_disk::SmallDisk;
+use testkit::sqlite::Database;
 
 use crate::support::{
-    LOG, Process, RunningHost, Tenant, add_space, body, expect_success, holdfast,
-    new_account_with_space, new_device, responds_with, try_sync,
+    LOG, Process, RunningHost, Tenant, add_space, body, expect_failure, expect_success, holdfast,
+    new_account_with_space, new_device, output_text, responds_with, try_sync,
 };
 
 /// The contents of the database file and its WAL.
@@ -140,4 +143,138 @@ async fn many_small_transactions_do_not_fill_a_small_disk_with_their_wal_as_root
     assert!(host.stop());
     let log = std::fs::read_to_string(folder.path().join(LOG)).unwrap();
     assert!(!log.contains("SQLite code 13"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_passes_its_spaces_waiting_write_on_a_full_disk_as_root() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::mount(folder.path().join("disk"), 64);
+    let command =
+        |arguments: &str| disk.in_namespace(&holdfast(&disk.folder().join("data"), arguments));
+    let flags = ["--lease-ttl=5s"];
+    let host = Process::spawn(command("serve"), folder.path(), &flags).until_serving();
+    let tenant = Tenant::add(command("carry add"));
+    let mut device = tenant.device();
+    let unwanted = device.create("app.note", body("unwanted"), UnixTime::now());
+    let unwanted = unwanted.unwrap().key().to_owned();
+    eventually!(try_sync(&host.url, &mut device).await);
+    let mut other = tenant.device();
+    eventually!(try_sync(&host.url, &mut other).await);
+
+    // Leave 3 MiB, of a reserve of 4 MiB.
+    let filler = disk.outside_path().join("other files");
+    let free = server::storage::volume::Volume::of(&disk.outside_path());
+    let free = free.unwrap().unwrap().free as usize;
+    std::fs::write(&filler, vec![1; free - (3 << 20)]).unwrap();
+    device
+        .create("app.note", body("waits"), UnixTime::now())
+        .unwrap();
+    other.delete(&unwanted, UnixTime::now()).unwrap();
+    let deleting = async {
+        eventually!(responds_with(host.metrics_address, "/ready", 503, "disk is full").await);
+        eventually!(try_sync(&host.url, &mut other).await);
+    };
+    tokio::select! {
+        () = async { while !try_sync(&host.url, &mut device).await {} } => panic!("it fitted"),
+        () = deleting => {}
+    }
+    assert_eq!(tenant.read(&host.url).await, "");
+
+    std::fs::remove_file(filler).unwrap();
+    eventually!(try_sync(&host.url, &mut device).await);
+    assert_eq!(tenant.read(&host.url).await, "waits");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_programs_long_read_is_named_instead_of_a_full_disk_as_root() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::mount(folder.path().join("disk"), 16);
+    let data = disk.folder().join("data");
+    let command = |arguments: &str| disk.in_namespace(&holdfast(&data, arguments));
+    let flags = ["--lease-ttl=5s"];
+    let host = Process::spawn(command("serve"), folder.path(), &flags).until_serving();
+    let tenant = Tenant::add(command("carry add"));
+
+    let read = "import sqlite3, sys
+database = sqlite3.connect(sys.argv[1])
+database.executescript('BEGIN; SELECT count(*) FROM spaces')
+print(flush=True)
+input()";
+    let mut python = Command::new("python3");
+    python
+        .args(["-c", read])
+        .arg(data.join(store::DATABASE_FILE));
+    let mut python = disk.in_namespace(&python);
+    let python = python.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut reader = python.spawn().unwrap();
+    reader.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+    let cause = format!("process {} (python3) keeps a read", reader.id());
+    let report = output_text(&command("doctor").output().unwrap());
+    assert!(report.contains(&cause), "{report}");
+
+    let writing = async {
+        loop {
+            let mut device = tenant.device();
+            let text = "a record. ".repeat(5_000);
+            device
+                .create("app.note", body(&text), UnixTime::now())
+                .unwrap();
+            try_sync(&host.url, &mut device).await;
+        }
+    };
+    tokio::select! {
+        () = writing => {}
+        () = async { eventually!(responds_with(host.metrics_address, "/ready", 503, &cause).await) } => {}
+    }
+    let log = std::fs::read_to_string(folder.path().join(LOG)).unwrap();
+    assert!(!log.contains("disk is full"), "{log}");
+
+    reader.kill().unwrap();
+    reader.wait().unwrap();
+    tenant.write(&host.url, "later").await;
+    eventually!(responds_with(host.metrics_address, "/ready", 200, "").await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_whose_file_is_locked_or_moved_says_why_and_resumes() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    let serve = holdfast(&data, "serve");
+    let host = Process::spawn(serve, folder.path(), &["--lease-ttl=5s"]).until_serving();
+    let tenant = Tenant::add(holdfast(&data, "carry add"));
+    tenant.write(&host.url, "before").await;
+    let responds = async |status, text: &str| {
+        eventually!(responds_with(host.metrics_address, "/ready", status, text).await);
+    };
+
+    let database = Database::open(&data);
+    database.execute("BEGIN IMMEDIATE").await;
+    let holder = format!("The lock belongs to process {} (", std::process::id());
+    eventually!(host.logged().contains(&holder));
+    drop(database);
+    responds(200, "").await;
+
+    let file = data.join(store::DATABASE_FILE);
+    let aside = folder.path().join("aside");
+    std::fs::rename(&file, &aside).unwrap();
+    responds(503, "was moved").await;
+    expect_failure(&mut holdfast(&data, "bucket pause"));
+    let report = expect_failure(&mut holdfast(&data, "doctor"));
+    assert!(report.contains("was moved"), "{report}");
+    assert!(!file.exists());
+
+    std::fs::rename(&aside, &file).unwrap();
+    responds(200, "").await;
+    tenant.write(&host.url, "later").await;
+    assert_eq!(tenant.read(&host.url).await, "before,later");
+    assert!(host.stop());
+
+    let rewind = "DELETE FROM _sqlx_migrations WHERE version > 4";
+    Database::open(&data).execute(rewind).await;
+    let report = expect_failure(&mut holdfast(&data, "doctor"));
+    assert!(
+        report.contains("restart the host with this release"),
+        "{report}"
+    );
+    assert!(!report.contains("invalid"), "{report}");
 }

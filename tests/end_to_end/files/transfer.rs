@@ -10,7 +10,7 @@ use minca_client::advanced::storage::files::files_entry;
 use minca_record::constitution::Visibility;
 use minca_record::files::MAX_FILE_SIZE;
 use server::storage::recovery;
-use store::SqliteReader;
+use store::Store;
 use testkit::{eventually, eventually_eq};
 
 use crate::support::{
@@ -88,8 +88,7 @@ async fn a_file_survives_database_loss_and_corruption_is_repaired() {
     // The host keeps the corrupt object, and fetches the file again.
     fixture.kit.restart().await;
     let is_wanted = async || {
-        let reader = SqliteReader::open(&config.data).await;
-        let reader = reader.unwrap().into_store();
+        let reader = Store::observe_sqlite(&config.data).await.unwrap();
         let space = fixture.space.id();
         let files = reader.files_to_fetch(&space, None, 1);
         let files = files.await.unwrap();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufWriter};
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Path, Query};
@@ -14,7 +15,6 @@ use backup::{ArchiveWriter, ExportGaps};
 use billing::subscription::Subscription;
 use billing::usage::PassState;
 use control_plane::wording::FormatNumber;
-use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use minca_hosting::pass::pass_key;
 use minca_hosting::subscription::SubscriptionId;
@@ -22,7 +22,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use store::{HostedSpace, Purpose, SpaceReader, SuspensionTarget};
+use store::{HostedSpace, Purpose, SpaceExport, SuspensionTarget};
 use tokio::net::unix::pipe::pipe;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
@@ -35,12 +35,14 @@ use super::error::AdminError;
 use super::membership::Membership;
 use super::spaces::parse_space;
 
-/// Opens a reader on the host's database.
-pub type OpenReader =
-    Box<dyn Fn() -> BoxFuture<'static, Result<Box<dyn SpaceReader>, BoxError>> + Send + Sync>;
+/// Limits concurrent exports, because each holds a thread and its buffers.
+static EXPORT_PERMITS: Semaphore = Semaphore::const_new(4);
 
-/// Limits concurrent exports, because each holds a thread and two database connections.
-static EXPORT_PERMITS: Semaphore = Semaphore::const_new(2);
+/// How long an export waits for its turn. A paused export keeps its permit.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
+
+const TOO_MANY_EXPORTS: &str = "too many exports are running or paused: try again when one has \
+    ended. The audit log shows who started them";
 
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -74,7 +76,7 @@ pub(super) async fn export_account(
     admin.store.permit(Purpose::UseSubscription(id)).await??;
     let (spaces, description) = admin.describe_account(&id).await?;
     let event = AuditEvent::new("export").target(id);
-    stream_archive(admin, event, "account", spaces, description, query)
+    stream_archive(admin, event, "account", spaces, description, query).await
 }
 
 /// Streams a tar archive of one space, which the console offers before a takedown erases the space.
@@ -94,12 +96,12 @@ pub(super) async fn export_space(
     }
     let event = AuditEvent::new("export space").target(space);
     let spaces = BTreeSet::from([space]);
-    stream_archive(admin, event, "space", spaces, Vec::new(), query)
+    stream_archive(admin, event, "space", spaces, Vec::new(), query).await
 }
 
 /// Starts an export that the audit log records as `event`, and returns the response that streams
 /// the archive. The file's name begins with `name`.
-fn stream_archive(
+async fn stream_archive(
     admin: Arc<Admin>,
     event: AuditEvent,
     name: &str,
@@ -107,6 +109,9 @@ fn stream_archive(
     description: Vec<Value>,
     query: ExportQuery,
 ) -> Result<Response, AdminError> {
+    let permit = tokio::time::timeout(PERMIT_TIMEOUT, EXPORT_PERMITS.acquire()).await;
+    let permit = permit.map_err(|_| AdminError::unavailable(TOO_MANY_EXPORTS))?;
+
     let (sender, receiver) = pipe().map_err(AdminError::unavailable)?;
     let out = File::from(sender.into_blocking_fd().map_err(AdminError::unavailable)?);
     let disposition = format!(
@@ -119,7 +124,7 @@ fn stream_archive(
     let incomplete = event.clone().operation("export incomplete");
     let (finished, is_finished) = oneshot::channel();
     let export = async move {
-        let _permit = EXPORT_PERMITS.acquire().await;
+        let _permit = permit;
         // Write the archive on a blocking thread, because writes to the pipe block while the client
         // is not reading.
         let write = move || {
@@ -296,15 +301,17 @@ impl Admin {
         let mut summaries = Vec::new();
         let mut gaps = ExportGaps::default();
 
-        for space in spaces {
+        let mut exports = Vec::with_capacity(spaces.len());
+        for space in &spaces {
+            exports.push(SpaceExport::start(&self.store, space).await?);
+        }
+        for export in &exports {
+            let space = export.row().space;
             let mut writer = [0; 16];
             getrandom::fill(&mut writer)?;
-            // Open new database readers for each space. A reader keeps a read transaction open, and
-            // no transaction should last for the whole export.
-            let readers = [(self.open_reader)().await?, (self.open_reader)().await?];
-            let Some(versions) = archive.add_stored_space(readers, &space, writer).await? else {
-                continue;
-            };
+            let versions = archive
+                .add_space(export.row(), writer, export.versions())
+                .await?;
             let bucket = self.records.bucket().for_bulk_jobs();
             let mut files = archive.add_files(&bucket, &space, writer).await?;
             archive
@@ -327,6 +334,9 @@ impl Admin {
 
         let account = json!({ "subscriptions": subscriptions, "spaces": summaries });
         archive.add_account(&serde_json::to_vec_pretty(&account)?)?;
+        for export in &exports {
+            export.check().await?;
+        }
         if gaps.is_complete() || query.allow_incomplete {
             archive.finish()?;
         }

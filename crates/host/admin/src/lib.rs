@@ -71,7 +71,6 @@ pub use closing::{ClosingRequest, ClosingView};
 pub use cluster::{ClusterView, LeaseView, WorkerView};
 pub use diagnosis::{DiagnosisView, FindingView, Severity, SpaceStateView};
 pub use erasure::{ErasureRequest, ErasureView};
-pub use export::OpenReader;
 pub use history::MailView;
 pub use ledger::{CreditRequest, LedgerEntryView, StatementView};
 pub use operators::{OperatorRequest, OperatorView};
@@ -111,8 +110,6 @@ pub struct AdminContext {
     /// The service that backs up the operators' decisions. Unlike `service`, it exists even if
     /// hosting is disabled.
     pub records: Arc<SubscriptionService>,
-    /// Opens a reader on the database, for an export.
-    pub open_reader: OpenReader,
     /// Checks whether devices can use this process.
     pub check_status: CheckStatus,
     /// The limits that the workers apply to each space.

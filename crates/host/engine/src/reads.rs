@@ -143,7 +143,7 @@ impl StoreReads {
         match result {
             Ok(_) => self.backoff.reset(),
             Err(StoreFailure::NotOwner) => out.push(Effect::Abandon),
-            Err(StoreFailure::Unavailable | StoreFailure::Conflict) => {
+            Err(StoreFailure::Unavailable | StoreFailure::Conflict | StoreFailure::Full) => {
                 self.backoff.record_failure(now);
             }
         }

@@ -354,6 +354,12 @@ impl Batch {
         inserted + filled.chain(waiting).map(Vec::len).sum::<usize>() as u64
     }
 
+    /// Whether every new version deletes a record and frees a body.
+    pub fn only_deletes(&self) -> bool {
+        let is_paired = self.inserts.len() <= self.drop_bodies.len();
+        is_paired && !self.inserts.is_empty() && self.inserts.iter().all(|row| row.deleted)
+    }
+
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
         self.inserts.is_empty()

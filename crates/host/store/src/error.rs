@@ -39,6 +39,17 @@ pub enum StoreError {
     },
 }
 
+/// Part of the cause of a write that was refused for lack of room.
+pub(crate) const ONLY_RESERVE_LEFT: &str = "only a reserve for reads and deletions is left";
+
+impl StoreError {
+    /// Whether a write was refused because only the disk's reserve is left. Nothing was written, and
+    /// a batch that [only deletes](rows::Batch::only_deletes) can still be committed.
+    pub fn is_out_of_room(&self) -> bool {
+        matches!(self, StoreError::Unavailable(cause) if cause.contains(ONLY_RESERVE_LEFT))
+    }
+}
+
 /// The reason why one batch of a group commit was rejected. The other batches are unaffected.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum BatchError {

@@ -24,7 +24,6 @@ mod packing;
 mod permit;
 pub mod postgres;
 mod quota;
-mod reader;
 mod retention_clock;
 mod sql;
 mod sqlite;
@@ -36,12 +35,12 @@ pub use metrics::{PoolMetrics, StoreMetrics};
 pub use middleware::{ConcurrencyLimit, Middleware, Next, Operation, OperationKind};
 pub use model::*;
 pub use permit::{Deletion, DeletionPermit, Doubt, Permit, Purpose, are_references_known};
-pub use postgres::PostgresReader;
 pub use quota::{limits_report, quota_usage, remaining_quota};
-pub use reader::SpaceReader;
 pub use retention_clock::{ClockProblem, ClockStatus, RetentionClock, check_clock};
 pub use sql::Store;
 pub use sql::operations::hosting::recipients::RecipientClaim;
+pub use sql::operations::spaces::export::{ExportError, SpaceExport};
 pub use sqlite::{
-    DATABASE_FILE, LOCK_FILE, OpenError, SqliteReader, is_folder_locked, lock_folder,
+    DATABASE_FILE, LOCK_FILE, OpenError, find_long_read, is_folder_locked, is_sqlite_intact,
+    lock_folder,
 };

@@ -19,7 +19,7 @@ use minca_record::content_id::ContentId;
 use minca_record::files::FileId;
 use minca_record::hex;
 use minca_record::segment::SegmentName;
-use store::StoreError;
+use store::{ExportError, StoreError};
 
 use crate::error::BucketError;
 use crate::keys::{self, WriterId};
@@ -56,6 +56,9 @@ pub enum ArchiveError {
     /// The database failed.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// A space cannot be read completely.
+    #[error(transparent)]
+    Export(#[from] ExportError),
     /// The bucket failed.
     #[error(transparent)]
     Bucket(#[from] BucketError),

@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 use std::io::Write;
 
 use futures::{Stream, StreamExt};
-use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileRef, file_refs};
 use minca_record::json::{self, Object, Value};
 use minca_record::segment::SegmentName;
 use minca_record::version::Version;
 use rows::StoredVersion;
-use store::{HostedSpace, SpaceReader, StoreError};
+use store::{ExportError, HostedSpace};
 use tar::{Builder, Header};
 
 use super::{ArchiveError, MANIFEST_FORMAT};
@@ -72,7 +71,7 @@ impl<W: Write> ArchiveWriter<W> {
         &mut self,
         row: &HostedSpace,
         writer: WriterId,
-        mut versions: impl Stream<Item = Result<StoredVersion, StoreError>> + Unpin,
+        mut versions: impl Stream<Item = Result<StoredVersion, ExportError>> + Unpin,
     ) -> Result<ExportStats, ArchiveError> {
         let space = &row.space;
         let metadata = SpaceMetadata::from(row);
@@ -105,23 +104,6 @@ impl<W: Write> ArchiveWriter<W> {
         manifest_entry.insert("versions", stats.versions);
         self.spaces.push(manifest_entry);
         Ok(stats)
-    }
-
-    /// Like [`ArchiveWriter::add_space`], but reads the space from a database. The first reader
-    /// streams the space's versions. The second reader streams the versions that exist only in the
-    /// space's quarantined rows. Returns `None` if the space is not hosted, suspended or retained.
-    pub async fn add_stored_space(
-        &mut self,
-        [mut reader, mut second]: [Box<dyn SpaceReader>; 2],
-        space: &ContentId,
-        writer: WriterId,
-    ) -> Result<Option<ExportStats>, ArchiveError> {
-        let Some(hosted) = reader.space_status(space).await? else {
-            return Ok(None);
-        };
-        let versions = reader.all_versions(space).await?;
-        let versions = versions.chain(second.quarantined_versions(space));
-        Ok(Some(self.add_space(&hosted.row, writer, versions).await?))
     }
 
     /// Adds `host/account.json`, which describes the account that the archive's spaces belong to.

@@ -192,13 +192,6 @@ impl CheckpointStatus {
         self.watermark
     }
 
-    /// Replaces the watermark (the database's checkpoint and recovery state) with one that was read
-    /// later.
-    #[must_use]
-    pub fn with_watermark(self, watermark: Watermark) -> Self {
-        Self { watermark, ..self }
-    }
-
     /// Whether a recovery from a rollback is in progress, or the database is known to be older than
     /// the bucket. A damaged checkpoint object in the bucket does not count as evidence of a
     /// rollback.

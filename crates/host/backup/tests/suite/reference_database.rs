@@ -455,3 +455,21 @@ async fn an_import_that_is_killed_at_any_request_is_never_served_and_can_be_repe
         assert_has_file(&objects, &list, &content).await;
     }
 }
+
+#[test]
+fn only_a_corrupt_file_is_called_damaged() {
+    let connection = Connection::open_in_memory().unwrap();
+    let fails = |sql| connection.execute_batch(sql).unwrap_err();
+    let failure = |code| rusqlite::Error::SqliteFailure(rusqlite::ffi::Error::new(code), None);
+    let full = "PRAGMA temp.max_page_count = 2; CREATE TEMP TABLE t AS SELECT zeroblob(99999)";
+    for (error, cause) in [
+        (fails(full), "the temporary folder is full"),
+        (fails("SELECT body FROM sqlite_schema"), "unknown layout"),
+        (failure(rusqlite::ffi::SQLITE_IOERR_READ), "check the disk"),
+        (failure(rusqlite::ffi::SQLITE_NOMEM), "memory limit"),
+        (failure(rusqlite::ffi::SQLITE_CORRUPT), "is damaged"),
+    ] {
+        let message = ReferenceError::from(error).to_string();
+        assert!(message.contains(cause), "{message}");
+    }
+}

@@ -23,7 +23,6 @@ pub(crate) async fn time_pages(store: Arc<Store>, service: SubscriptionService) 
         addresses: Arc::new(AddressList::load(store.clone(), drop).await.unwrap()),
         service: Some(Arc::clone(&service)),
         records: service,
-        open_reader: Box::new(|| Box::pin(async { Err("the benchmark exports nothing".into()) })),
         check_status: Box::new(|| Box::pin(async { admin::HostStatus::default() })),
         space_limits: SpaceLimits {
             memory: usize::MAX,

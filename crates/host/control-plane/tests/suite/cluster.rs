@@ -48,7 +48,7 @@ impl Cluster {
     /// Sends one request to an admin API in `host`'s process, and returns the status code.
     async fn admin_request(&self, host: &Host, method_and_path: &str, body: &str) -> u16 {
         let store = Arc::new(Store::open_postgres(&self.options).await.unwrap());
-        let admin = crate::admin_context(&store, &host.service, Default::default(), now).await;
+        let admin = crate::admin_context(&store, &host.service, now).await;
         let routes = admin::routes(admin, AdminToken::new("token"));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

@@ -86,12 +86,10 @@ fn settings() -> Settings {
     }
 }
 
-/// The state of an admin port on `store`. Its exports read the SQLite database in the folder
-/// `data`.
+/// The state of an admin port on `store`.
 async fn admin_context(
     store: &Arc<Store>,
     service: &Arc<SubscriptionService>,
-    data: PathBuf,
     clock: fn() -> u64,
 ) -> AdminContext {
     AdminContext {
@@ -99,10 +97,6 @@ async fn admin_context(
         addresses: Arc::new(AddressList::load(Arc::clone(store), drop).await.unwrap()),
         service: Some(Arc::clone(service)),
         records: Arc::clone(service),
-        open_reader: Box::new(move || {
-            let data = data.clone();
-            Box::pin(async move { Ok(Box::new(store::SqliteReader::open(&data).await?) as _) })
-        }),
         check_status: Box::new(|| Box::pin(async { admin::HostStatus::default() })),
         space_limits: SpaceLimits {
             memory: usize::MAX,

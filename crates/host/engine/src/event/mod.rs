@@ -234,6 +234,9 @@ pub enum StoreFailure {
     Unavailable,
     /// The batch contradicts the stored rows. Nothing was written.
     Conflict,
+    /// The disk has room only for a batch that [only deletes](rows::Batch::only_deletes). Nothing
+    /// was written.
+    Full,
     /// This process no longer owns the space, or the space is no longer hosted.
     NotOwner,
 }

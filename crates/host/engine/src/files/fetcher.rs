@@ -803,7 +803,7 @@ impl Fetcher {
                 self.rescan();
             }
             Err(StoreFailure::NotOwner) => out.push(Effect::Abandon),
-            Err(StoreFailure::Unavailable | StoreFailure::Conflict) => {
+            Err(StoreFailure::Unavailable | StoreFailure::Conflict | StoreFailure::Full) => {
                 out.record(Metric::File("upload_failed"));
                 self.upload_backoff.record_failure(now);
             }

@@ -95,6 +95,11 @@ impl Candidate {
         self.batch.is_none()
     }
 
+    /// Whether it deletes an ordinary record.
+    pub(super) fn is_deletion(&self) -> bool {
+        self.version().deleted() && !self.is_access_change()
+    }
+
     fn lane(&self) -> Lane {
         if self.is_access_change() || self.version().deleted() {
             Lane::Change
@@ -137,6 +142,11 @@ impl CandidateQueue {
 
     pub(super) fn push_front(&mut self, candidate: Candidate) {
         self.retries.push_front(candidate);
+    }
+
+    /// Adds a candidate behind the other retries.
+    pub(super) fn push_retry(&mut self, candidate: Candidate) {
+        self.retries.push_back(candidate);
     }
 
     pub(super) fn pop(&mut self) -> Option<Candidate> {

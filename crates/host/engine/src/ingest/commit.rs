@@ -21,6 +21,17 @@ const LIVE_WINDOW: Millis = 1_000;
 /// Bytes of waiting versions read for one retry, plus at most one version.
 const RETRY_BYTES: usize = 1 << 20;
 
+/// The progress of a group that has only deletions. While the disk is full, every second group is
+/// one, so that deletions pass the writes that wait for room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DeletionGroup {
+    /// Its round is being read or judged. Nothing else is committed meanwhile.
+    Collecting,
+    /// It takes no further candidates.
+    Complete,
+    InFlight,
+}
+
 /// Decides when the next commit may start and how many versions it may have.
 #[derive(Debug)]
 pub(super) struct CommitControl {
@@ -33,6 +44,7 @@ pub(super) struct CommitControl {
     suspect: Option<ContentId>,
     /// A successful commit whose access changes are still being replayed. It counts as in flight.
     awaiting_replay: Option<JobId>,
+    pub(super) deletion_group: Option<DeletionGroup>,
 }
 
 impl CommitControl {
@@ -43,6 +55,7 @@ impl CommitControl {
             last_live_write: None,
             suspect: None,
             awaiting_replay: None,
+            deletion_group: None,
         }
     }
 
@@ -74,9 +87,11 @@ impl CommitControl {
 }
 
 impl Ingest {
-    /// Whether no commit is in flight and no backoff is running.
+    /// Whether no commit is in flight, no backoff is running, and no deletions are being collected.
     pub(crate) fn can_commit(&self) -> bool {
-        self.commits.is_ready() && self.pipeline.in_flight().is_none()
+        self.commits.is_ready()
+            && self.pipeline.in_flight().is_none()
+            && self.commits.deletion_group != Some(DeletionGroup::Collecting)
     }
 
     /// Between two commits: starts retrying the waiting versions that are due, and adds the waiting
@@ -115,6 +130,7 @@ impl Ingest {
             waiting: self.waiting.members_cost() as u64,
             outsiders: self.outsiders.used(),
         });
+        self.commits.deletion_group = self.commits.deletion_group.map(|_| DeletionGroup::InFlight);
         let job = out.next_job();
         let batch = self.pipeline.start_commit(job);
         for change in batch.inserts.iter().filter(|row| row.is_access_change()) {
@@ -142,6 +158,7 @@ impl Ingest {
     /// [`Ingest::release_commit`].
     pub(crate) fn finish_commit(&mut self, job: JobId, judge: &mut Judge) -> Option<Commit> {
         let commit = self.pipeline.finish_commit(job)?;
+        self.commits.deletion_group = None;
         if !commit.batch().is_empty() {
             self.commits.backoff.reset();
             let doubled = self.commits.max_versions.saturating_mul(2);
@@ -206,9 +223,13 @@ impl Ingest {
         }
         out.record(Metric::CommitFailed);
         // After a conflict the store is reachable, so back off only if the group cannot be split.
-        if failure == StoreFailure::Unavailable || !self.isolate_conflict(out) {
+        if failure != StoreFailure::Conflict || !self.isolate_conflict(out) {
             self.commits.backoff.record_failure(now);
         }
+        self.commits.deletion_group = match (failure, self.commits.deletion_group) {
+            (StoreFailure::Full, None) => Some(DeletionGroup::Collecting),
+            _ => None,
+        };
         self.pipeline.roll_back();
         if judge.has_uncommitted() {
             // Files may have been embargoed because of changes that are never committed.

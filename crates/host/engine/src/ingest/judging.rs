@@ -7,6 +7,7 @@ use minca_record::files::file_refs;
 
 use super::Ingest;
 use super::candidates::Candidate;
+use super::commit::DeletionGroup;
 use super::gatekeeper::decide;
 use super::round::Round;
 use crate::access::Decision;
@@ -66,7 +67,22 @@ impl Ingest {
             return Progress::Blocked;
         }
 
-        let group_size = self.commits.group_size(&self.config, now);
+        if self.commits.deletion_group == Some(DeletionGroup::Complete) {
+            if self.pipeline.has_open_group() {
+                return Progress::Blocked;
+            }
+            self.commits.deletion_group = None;
+        }
+
+        let mut group_size = self.commits.group_size(&self.config, now);
+        if self.is_collecting_deletions() && !self.pipeline.is_reading() {
+            group_size = group_size.min(self.pipeline.put_deletions_first());
+            if group_size <= self.pipeline.follow_up().stored.len() {
+                self.commits.deletion_group = Some(DeletionGroup::Complete);
+                return Progress::Continue;
+            }
+        }
+
         let max_bodies = self.config.first_bodies_per_read;
         let may_need_first = |collection: &str| judge.may_want_first(collection);
         let round = self
@@ -102,6 +118,12 @@ impl Ingest {
     ) -> Progress {
         let step_limit = judge.spent().saturating_add(self.config.replay_steps);
         while let Some(candidate) = round.pop() {
+            if self.is_collecting_deletions() && !self.pipeline.frees_body(&candidate, round.rows())
+            {
+                self.pipeline.postpone(candidate);
+                continue;
+            }
+
             let principal = candidate.sender.principal;
             let spent_before = judge.spent();
             let view = self.pipeline.view(round.rows());
@@ -141,7 +163,15 @@ impl Ingest {
                 return Progress::Yield;
             }
         }
+
+        if self.is_collecting_deletions() {
+            self.commits.deletion_group = Some(DeletionGroup::Complete);
+        }
         Progress::Continue
+    }
+
+    fn is_collecting_deletions(&self) -> bool {
+        self.commits.deletion_group == Some(DeletionGroup::Collecting)
     }
 
     fn apply(

@@ -142,6 +142,40 @@ impl Pipeline {
         }
     }
 
+    /// Moves the queued deletions to the front, and returns their number.
+    pub(super) fn put_deletions_first(&mut self) -> usize {
+        let (deletions, others): (Vec<_>, Vec<_>) =
+            std::iter::from_fn(|| self.queue.pop()).partition(Candidate::is_deletion);
+        let count = deletions.len();
+        self.requeue(deletions.into_iter().chain(others));
+        count
+    }
+
+    /// Queues a candidate again, behind those that [`Self::put_deletions_first`] has passed.
+    pub(super) fn postpone(&mut self, candidate: Candidate) {
+        self.queue.push_retry(candidate);
+    }
+
+    /// Whether a candidate is a deletion that can be placed now, and that drops a stored body.
+    pub(super) fn frees_body(&self, candidate: &Candidate, rows: &RowSet) -> bool {
+        let version = candidate.version();
+        let view = self.view(rows);
+        let record = view.record(version.key());
+        let current = record.and_then(|record| view.version(&record.current));
+        let record = current.map(|current| PlacedRecord {
+            current: current.placed(),
+            first: record.and_then(|record| record.first),
+        });
+        let placement = place(record.as_ref(), &PlacedVersion::from(version), None);
+        candidate.is_deletion()
+            && placement.drop_body.is_some()
+            && version.prev().is_some_and(|id| view.version(&id).is_some())
+    }
+
+    pub(super) fn is_reading(&self) -> bool {
+        matches!(self.round, RoundState::Reading(..))
+    }
+
     /// Takes as many candidates as fit in a group of `group_size`, and builds the query for their
     /// rows. It includes up to `max_bodies` bodies of first versions, for collections where
     /// `may_need_first`. `None` if a round is in progress or there is nothing to take.

@@ -19,6 +19,7 @@ mod fairness;
 mod files;
 mod files_served;
 mod first_download;
+mod full_disk;
 mod group_downloads;
 mod hellos;
 mod host_sync;

@@ -1,12 +1,13 @@
 //! `holdfast export`: writes spaces to an archive that another host can import.
 
+use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::io::{BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use backup::{ArchiveWriter, ExportGaps, ExportStats, FileExportStats};
 use clock::unix_seconds;
 use minca_record::content_id::ContentId;
@@ -16,7 +17,8 @@ use super::output::{eprint_line, print_line};
 use server::config::{Config, ConfigArgs};
 use server::random::random;
 use server::storage::bucket::CommandBucket;
-use server::storage::database::{Database, open_reader};
+use server::storage::database::Database;
+use store::{SpaceExport, Store};
 use units::plural;
 
 /// Only the owner may read or write the archive.
@@ -62,8 +64,25 @@ struct Exported {
 /// A space is not hosted or still needs a restore, or the database, the bucket or the output
 /// failed. A partly written archive is recognizably incomplete.
 pub async fn run(args: &ExportArgs, config: &Config) -> Result<bool> {
+    let spaces = args.spaces.iter().map(|space| ContentId::parse(space));
+    let spaces: BTreeSet<ContentId> = spaces
+        .collect::<Result<_, _>>()
+        .context("invalid space id")?;
+
+    let database = Database::open_unlocked(config).await?;
+    let is_intact = export_and_report(args, &spaces, config, database.store()).await;
+    database.close().await;
+    is_intact
+}
+
+async fn export_and_report(
+    args: &ExportArgs,
+    spaces: &BTreeSet<ContentId>,
+    config: &Config,
+    store: &Store,
+) -> Result<bool> {
     let mut is_intact = true;
-    for exported in export(args, config).await? {
+    for exported in export(args, spaces, config, store).await? {
         let versions = exported.versions;
         let files = exported.files;
         let mut summary = format!(
@@ -88,7 +107,7 @@ pub async fn run(args: &ExportArgs, config: &Config) -> Result<bool> {
         }
     }
 
-    match tokio::time::timeout(BUCKET_TIMEOUT, is_rolled_back(config)).await {
+    match tokio::time::timeout(BUCKET_TIMEOUT, is_rolled_back(config, store)).await {
         Ok(Ok(false)) => {}
         Ok(Ok(true)) => {
             eprint_line(
@@ -105,53 +124,35 @@ pub async fn run(args: &ExportArgs, config: &Config) -> Result<bool> {
     Ok(is_intact)
 }
 
-async fn is_rolled_back(config: &Config) -> Result<bool> {
-    // A snapshot could be older than a running host's latest checkpoint.
-    let database = match config.postgres()? {
-        Some(_) => Database::open_unlocked(config).await?,
-        None => Database::observe_sqlite(config).await?,
-    };
+async fn is_rolled_back(config: &Config, store: &Store) -> Result<bool> {
     let opened = CommandBucket::open(config).await?;
-    let status = opened.bucket.checkpoint_status(database.store()).await;
+    let status = opened.bucket.checkpoint_status(store).await;
     opened.close().await;
-    database.close().await;
     Ok(status?.needs_recovery())
 }
 
-async fn export(args: &ExportArgs, config: &Config) -> Result<Vec<Exported>> {
-    let spaces = args.spaces.iter().map(|space| ContentId::parse(space));
-    let mut spaces: Vec<ContentId> = spaces
-        .collect::<Result<_, _>>()
-        .context("invalid space id")?;
-    spaces.sort_unstable();
-    spaces.dedup();
-    // Validate first, so that most mistakes leave no file behind.
-    for space in &spaces {
-        let hosted = open_reader(config).await?.space_status(space).await?;
-        match hosted {
-            None => bail!("space {space} is not hosted here"),
-            Some(hosted) if hosted.needs_restore => {
-                bail!(
-                    "space {space} has not been restored from the bucket yet; run the host and \
-                     retry when the restore has finished"
-                )
-            }
-            Some(_) => {}
-        }
+async fn export(
+    args: &ExportArgs,
+    spaces: &BTreeSet<ContentId>,
+    config: &Config,
+    store: &Store,
+) -> Result<Vec<Exported>> {
+    // Start them all first, so that most mistakes leave no file behind.
+    let mut exports = Vec::with_capacity(spaces.len());
+    for space in spaces {
+        let export = SpaceExport::start(store, space).await;
+        exports.push(export.with_context(|| format!("cannot export {space}"))?);
     }
+
     let written = Progress::bytes("Exporting");
     if args.is_to_stdout() {
-        let (exported, _) = write_archive(
-            &spaces,
-            config,
-            BufWriter::new(written.counting(std::io::stdout())),
-        )
-        .await?;
+        let out = BufWriter::new(written.counting(std::io::stdout()));
+        let (exported, _) = write_archive(&exports, config, store, out).await?;
         return Ok(exported);
     }
     let file = create_archive(&args.to)?;
     let out = BufWriter::new(written.counting(&file));
-    let (exported, mut out) = write_archive(&spaces, config, out).await?;
+    let (exported, mut out) = write_archive(&exports, config, store, out).await?;
     out.flush()?;
     durable_fs::sync_file(&file)?;
     Ok(exported)
@@ -169,22 +170,19 @@ pub(super) fn create_archive(path: &Path) -> Result<File> {
 }
 
 async fn write_archive<W: Write>(
-    spaces: &[ContentId],
+    exports: &[SpaceExport],
     config: &Config,
+    store: &Store,
     out: W,
 ) -> Result<(Vec<Exported>, W)> {
     let mut archive = ArchiveWriter::new(out, unix_seconds());
-    let mut exported = Vec::with_capacity(spaces.len());
-    for (space, lost_segments) in spaces
-        .iter()
-        .zip(count_lost_segments(spaces, config).await?)
-    {
-        // Reopened for each space, so that no database snapshot is held for the whole export.
-        let readers = [open_reader(config).await?, open_reader(config).await?];
+    let mut exported = Vec::with_capacity(exports.len());
+    for export in exports {
+        let space = &export.row().space;
         let writer = random()?;
-        let versions = archive.add_stored_space(readers, space, writer).await?;
-        let versions =
-            versions.with_context(|| format!("space {space} was removed during the export"))?;
+        let versions = archive
+            .add_space(export.row(), writer, export.versions())
+            .await?;
         // The bucket is opened only if the space has files.
         let mut files = if archive.has_file_references() {
             let opened = CommandBucket::open(config).await?;
@@ -195,30 +193,17 @@ async fn write_archive<W: Write>(
         } else {
             FileExportStats::default()
         };
-        if files.missing > 0 {
-            let database = Database::open_unlocked(config).await?;
-            let classified = archive
-                .classify_missing(database.store(), space, &mut files)
-                .await;
-            database.close().await;
-            classified?;
-        }
+        archive.classify_missing(store, space, &mut files).await?;
         exported.push(Exported {
             space: *space,
             versions,
             files,
-            lost_segments,
+            lost_segments: ExportGaps::count_lost_segments(store, *space).await?,
         });
     }
-    Ok((exported, archive.finish()?))
-}
 
-async fn count_lost_segments(spaces: &[ContentId], config: &Config) -> Result<Vec<u64>> {
-    let database = Database::open_unlocked(config).await?;
-    let mut counts = Vec::new();
-    for space in spaces {
-        counts.push(ExportGaps::count_lost_segments(database.store(), *space).await?);
+    for export in exports {
+        export.check().await?;
     }
-    database.close().await;
-    Ok(counts)
+    Ok((exported, archive.finish()?))
 }

@@ -18,6 +18,9 @@ pub struct MigrateArgs {
     /// How long to wait for the database to accept connections
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = units::seconds(0..=86_400))]
     wait: Duration,
+    /// How long to keep trying while another session, such as pg_dump, holds a lock that is needed
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = units::seconds(0..=86_400))]
+    lock_wait: Duration,
     #[command(flatten)]
     config: ConfigArgs,
 }
@@ -28,7 +31,14 @@ pub struct MigrateArgs {
 /// Postgres is not configured or unreachable, or a migration failed.
 pub async fn run(args: &MigrateArgs, config: &Config) -> Result<()> {
     let report = |cause: &str| eprint_line(format!("Waiting for the database: {cause}"));
-    let migrated = wait_for(|| migrate_schema(config, args.shards), args.wait, report).await?;
+    let report_holder = |holder: &str| {
+        let limit = units::describe_duration_roughly(args.lock_wait);
+        eprint_line(format!(
+            "Waiting for a lock that {holder} holds. Trying for {limit} in all (--lock-wait)."
+        ))
+    };
+    let migrate = || migrate_schema(config, args.shards, args.lock_wait, report_holder);
+    let migrated = wait_for(migrate, args.wait, report).await?;
     print_line(format!(
         "The schema is at version {} (before: {}).\nShards: {}.",
         migrated.to, migrated.from, migrated.shards

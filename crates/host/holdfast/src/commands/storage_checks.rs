@@ -1,10 +1,9 @@
 //! Checks of the SQLite file and of the bucket's names, which several commands share.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use backup::{NameSample, RestoreProgress, StrayScope, Strays};
 use server::config::Config;
 use server::storage::bucket::CommandBucket;
-use server::storage::database::Database;
 use store::IntegrityCheck;
 use terminal::escape_control;
 use units::plural;
@@ -17,9 +16,8 @@ pub(super) async fn check_sqlite_file(config: &Config, depth: IntegrityCheck) ->
     if config.uses_postgres() || !config.data.join(store::DATABASE_FILE).try_exists()? {
         return Ok(());
     }
-    let database = Database::open_unlocked(config).await?;
-    let is_intact = database.store().is_file_intact(depth).await;
-    database.close().await;
+    let is_intact = store::is_sqlite_intact(&config.data, depth).await;
+    let is_intact = is_intact.with_context(|| config.data.display().to_string());
     ensure!(
         is_intact?,
         "the SQLite file is corrupt, which no repair can cure: stop the host, move it aside and run \

@@ -30,7 +30,7 @@ use crate::config::Config;
 use crate::mail_store::DatabaseMailStore;
 use crate::status::StatusMonitor;
 use crate::storage::StorageError;
-use crate::storage::database::{Database, open_reader, wait_for};
+use crate::storage::database::{Database, wait_for};
 use crate::storage::host_key::{self, KeyOrigin};
 
 pub(super) struct Services {
@@ -178,13 +178,8 @@ impl Services {
         token: AdminToken,
         status: StatusMonitor,
     ) -> Router {
-        let settings = Arc::new(config.clone());
         let admin = AdminContext {
             records: self.records(),
-            open_reader: Box::new(move || {
-                let settings = Arc::clone(&settings);
-                Box::pin(async move { Ok(open_reader(&settings).await?) })
-            }),
             check_status: Box::new(move || status.check()),
             space_limits: config.space_limits(),
             store: Arc::clone(self.database.store()),

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use backon::{ExponentialBuilder, Retryable};
 use durable_fs::FileLock;
 use futures::future::{BoxFuture, LocalBoxFuture};
-use store::postgres::{MigrationOutcome, migrate};
-use store::{OpenError, PoolMetrics, SqliteReader, Store, StoreMetrics, lock_folder};
+use store::postgres::{MigrationOutcome, migrate_within};
+use store::{OpenError, PoolMetrics, Store, StoreMetrics, lock_folder};
 
 use super::data_folder::{self, DataFolderError};
 use crate::config::{Config, StoreConfigError};
@@ -78,27 +78,26 @@ impl Database {
         Ok(Database::from_store(Arc::new(store), folder_lock, true))
     }
 
-    /// Opens the configured database without locking the data folder. SQLite gives a read-only
-    /// snapshot.
+    /// Opens the configured database without locking the data folder. On SQLite, every
+    /// write fails.
     pub fn open_unlocked(config: &Config) -> BoxFuture<'_, Result<Database, DatabaseError>> {
         Box::pin(async move {
             let Some(options) = config.postgres()? else {
-                let reader = SqliteReader::open(&config.data).await;
-                let reader = reader.map_err(|source| folder_error(config, source))?;
-                let store = Arc::new(reader.into_store());
-                return Ok(Database::from_store(store, None, false));
+                let store = Store::observe_sqlite(&config.data).await;
+                let store = store.map_err(|source| folder_error(config, source))?;
+                return Ok(Database::from_store(Arc::new(store), None, false));
             };
             let store = Store::open_postgres(&options).await.map_err(with_remedy)?;
             Ok(Database::from_store(Arc::new(store), None, true))
         })
     }
 
-    /// Opens the SQLite database of a running host. Unlike [`Database::open_unlocked`], each read
-    /// sees that host's latest commit. Every write fails.
-    pub async fn observe_sqlite(config: &Config) -> Result<Database, DatabaseError> {
-        let store = SqliteReader::observe(&config.data).await;
-        let store = store.map_err(|source| folder_error(config, source))?;
-        Ok(Database::from_store(Arc::new(store), None, true))
+    /// Like [`Database::open_unlocked`], for a database that a running host is known to write to.
+    pub async fn open_shared(config: &Config) -> Result<Database, DatabaseError> {
+        Ok(Database {
+            is_shared: true,
+            ..Database::open_unlocked(config).await?
+        })
     }
 
     /// Records every operation in `metrics`.
@@ -150,14 +149,17 @@ impl Database {
 /// Migrates the configured Postgres database to the current schema.
 ///
 /// A new database gets `shards` shards, or [`store::postgres::DEFAULT_SHARDS`]. For an existing
-/// database, `shards` must match its shard count if given.
-pub fn migrate_schema(
-    config: &Config,
+/// database, `shards` must match its shard count if given. The migration keeps trying to get its
+/// locks for `lock_wait`, and calls `report` with each process that it waits for.
+pub fn migrate_schema<'a>(
+    config: &'a Config,
     shards: Option<u32>,
-) -> LocalBoxFuture<'_, Result<MigrationOutcome, DatabaseError>> {
+    lock_wait: Duration,
+    mut report: impl FnMut(&str) + 'a,
+) -> LocalBoxFuture<'a, Result<MigrationOutcome, DatabaseError>> {
     Box::pin(async move {
         let options = config.postgres()?.ok_or(DatabaseError::NoPostgres)?;
-        Ok(migrate(&options, shards).await?)
+        Ok(migrate_within(&options, shards, lock_wait, &mut report).await?)
     })
 }
 
@@ -206,20 +208,4 @@ fn with_remedy(error: store::postgres::OpenError) -> DatabaseError {
         Store(UnknownSchema { found, known }) if found < known => DatabaseError::Schema(error),
         error => DatabaseError::Postgres(error),
     }
-}
-
-/// Opens a reader on the configured database without locking it.
-///
-/// # Errors
-/// The settings are invalid, or the database cannot be opened.
-pub async fn open_reader(config: &Config) -> anyhow::Result<Box<dyn store::SpaceReader>> {
-    Ok(match config.postgres()? {
-        Some(options) => Box::new(store::PostgresReader::open(&options).await?),
-        None => {
-            let reader = store::SqliteReader::open(&config.data).await;
-            Box::new(anyhow::Context::with_context(reader, || {
-                config.data.display().to_string()
-            })?)
-        }
-    })
 }

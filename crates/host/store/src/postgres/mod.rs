@@ -10,6 +10,7 @@ mod durability;
 mod error;
 mod fence;
 mod list;
+mod locks;
 mod migrate;
 mod notifications;
 mod open;
@@ -17,7 +18,6 @@ mod options;
 mod pool;
 mod query;
 mod read;
-mod reader;
 mod running;
 mod sequences;
 mod sessions;
@@ -32,7 +32,7 @@ use async_trait::async_trait;
 use sqlx::PgConnection;
 use tokio::time::timeout;
 
-use crate::error::{StoreResult, unavailable};
+use crate::error::{StoreError, StoreResult, unavailable};
 use crate::middleware::{Next, Operation};
 use crate::model::RollbackDetector;
 use crate::sql::backend::{Access, Backend, BackendTransaction, BulkReads, Fence, TransactionKind};
@@ -45,10 +45,9 @@ use pool::{Pool, Traffic};
 use transaction::PgTransaction;
 
 pub use connect::has_password;
-pub use migrate::{DEFAULT_SHARDS, MigrationOutcome, migrate};
+pub use migrate::{DEFAULT_LOCK_WAIT, DEFAULT_SHARDS, MigrationOutcome, migrate, migrate_within};
 pub use open::OpenError;
 pub use options::{PostgresOptions, RESERVED_CONNECTIONS};
-pub use reader::PostgresReader;
 
 /// Statements that test whether a commit would succeed. They take the table locks that a commit
 /// takes, and then write a row that needs new disk pages. A lease renewal cannot serve as this
@@ -66,6 +65,17 @@ struct PostgresBackend {
     operation_timeout: Duration,
     /// The number of shards, which is fixed when the database is first migrated.
     shards: u32,
+}
+
+impl PostgresBackend {
+    /// Names the likely holders in the `error` of a wait for a lock. The general connections may
+    /// all be waiting for the same lock, so this uses a reserved one.
+    async fn with_lock_holders(&self, error: StoreError) -> StoreError {
+        let find = async |connection: &mut PgConnection| locks::find_long_holders(connection).await;
+        let found = self.pool.with_connection(Traffic::Coordination, find);
+        let found = timeout(locks::LOOKUP_TIMEOUT, found).await;
+        locks::with_holders(error, found.ok().and_then(Result::ok).flatten())
+    }
 }
 
 #[async_trait]
@@ -101,7 +111,12 @@ impl Backend for PostgresBackend {
         Box::pin(async {
             let result = timeout(self.operation_timeout, confirmed).await;
             let result = result.unwrap_or_else(|_| Err(unavailable(error::NO_ANSWER)));
-            result.inspect_err(|error| self.pool.evict_after(error))
+            match result.inspect_err(|error| self.pool.evict_after(error)) {
+                Err(error) if locks::is_lock_failure(&error) => {
+                    Err(Box::pin(self.with_lock_holders(error)).await)
+                }
+                result => result,
+            }
         })
     }
 

@@ -7,6 +7,7 @@ use sqlx::Connection;
 use tokio::time::timeout;
 
 use super::error::{NO_ANSWER, store_error};
+use super::locks::{find_long_holders, is_lock_failure, with_holders};
 use super::migrate::{check_schema, read_shards};
 use super::notifications::Notifications;
 use super::pool::Pool;
@@ -68,6 +69,11 @@ pub enum OpenError {
          holdfast processes, back up the database, then migrate again. Still running: {0}"
     )]
     InUse(String),
+    /// A migration did not get a lock in time. The value names the holder.
+    #[error(
+        "{0} still holds a lock that the migration needs: let it finish or end it, then migrate again"
+    )]
+    Locked(String),
     /// The database was created with a different number of shards.
     #[error(
         "the database has {found} shards, but {requested} were requested; the shard count cannot be \
@@ -103,7 +109,13 @@ impl Store {
             let checks = async {
                 check_encoding(&mut connection).await?;
                 check_settings(&mut connection).await?;
-                check_schema(&mut connection).await?;
+                match check_schema(&mut connection).await {
+                    Err(error) if is_lock_failure(&error) => {
+                        let holders = find_long_holders(&mut connection).await;
+                        return Err(with_holders(error, holders.unwrap_or_default()).into());
+                    }
+                    checked => checked?,
+                };
                 let shards = read_shards(&mut connection).await?;
                 connection.close().await.map_err(store_error)?;
                 Ok::<u32, OpenError>(shards)

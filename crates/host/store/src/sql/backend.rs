@@ -170,11 +170,10 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
         commit
     }
 
-    /// Whether the database's disk has room for `bytes` of new data without using the space that is
-    /// kept in reserve. Only a local disk can be measured, so the default implementation returns
-    /// true.
-    async fn has_room(&self, _bytes: u64) -> bool {
-        true
+    /// Fails unless the database's disk has room for `bytes` of new data without using the space
+    /// that is kept in reserve. Only a local disk can be measured, so the default never fails.
+    async fn ensure_room(&self, _bytes: u64) -> StoreResult<()> {
+        Ok(())
     }
 
     // The remaining methods implement the `Store` methods of the same names.

@@ -49,7 +49,7 @@ impl SqliteBackend {
 
     /// Returns whether the statement changed a row.
     async fn change(&self, sql: &'static str, params: Params<'_>) -> StoreResult<bool> {
-        Ok(self.writer.run(Query::new(sql, params)).await?.affected > 0)
+        Ok(self.write(Query::new(sql, params)).await?.affected > 0)
     }
 
     fn notify_cluster_if(&self, has_changed: bool) -> bool {

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params};
 use sqlx::migrate::Migrator;
 
+use super::OpenError;
 use crate::error::{StoreError, StoreResult};
 use crate::sql::schema;
 
@@ -54,13 +55,7 @@ pub(super) fn migrate(connection: &Connection) -> StoreResult<()> {
 
 /// Refuses a newer schema unless it is declared compatible with this program.
 pub(super) fn check_schema(connection: &Connection) -> StoreResult<()> {
-    let is_migrated =
-        "SELECT count(*) FROM sqlite_schema WHERE type = 'table' AND name = '_sqlx_migrations'";
-    if !connection.query_one(is_migrated, (), |row| row.get::<_, bool>(0))? {
-        return Ok(());
-    }
-    let latest = "SELECT coalesce(max(version), 0) FROM _sqlx_migrations";
-    let found = connection.query_one(latest, (), |row| row.get(0))?;
+    let found = database_version(connection)?;
     let known = schema::latest(&MIGRATIONS);
     if found > known
         && !connection.query_one(schema::IS_COMPATIBLE, [known], |row| row.get::<_, bool>(0))?
@@ -68,4 +63,25 @@ pub(super) fn check_schema(connection: &Connection) -> StoreResult<()> {
         return Err(StoreError::UnknownSchema { found, known });
     }
     Ok(())
+}
+
+/// Refuses an older schema, which only a store that writes can migrate.
+pub(super) fn check_migrated(connection: &Connection) -> Result<(), OpenError> {
+    let found = database_version(connection)?;
+    let known = schema::latest(&MIGRATIONS);
+    if found < known {
+        return Err(OpenError::Unmigrated { found, known });
+    }
+    Ok(())
+}
+
+/// The last migration applied to the database, or 0.
+fn database_version(connection: &Connection) -> StoreResult<i64> {
+    let is_migrated =
+        "SELECT count(*) FROM sqlite_schema WHERE type = 'table' AND name = '_sqlx_migrations'";
+    if !connection.query_one(is_migrated, (), |row| row.get::<_, bool>(0))? {
+        return Ok(0);
+    }
+    let latest = "SELECT coalesce(max(version), 0) FROM _sqlx_migrations";
+    Ok(connection.query_one(latest, (), |row| row.get(0))?)
 }

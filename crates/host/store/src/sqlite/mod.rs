@@ -6,20 +6,23 @@
 mod cluster;
 mod disk;
 mod error;
+mod files;
 #[cfg(test)]
 mod full_disk_tests;
+mod holders;
 mod list;
 mod migrate;
+mod observe;
 mod open;
 #[cfg(test)]
 mod plans;
 mod pool;
 mod query;
 mod read;
-mod reader;
 mod row;
 mod transaction;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -35,11 +38,12 @@ use crate::sql::list::ListStatement;
 use crate::sql::param::Params;
 use crate::sql::row::Row;
 use pool::Pool;
-use query::Query;
+use query::{Output, Query};
 use transaction::SqliteTransaction;
 
+pub use holders::find_long_read;
+pub use observe::is_sqlite_intact;
 pub use open::{DATABASE_FILE, LOCK_FILE, OpenError, is_folder_locked, lock_folder};
-pub use reader::SqliteReader;
 pub(crate) use row::SqliteRow;
 
 /// The statements that test whether a commit would succeed. The test row is committed before it is
@@ -68,8 +72,9 @@ struct SqliteBackend {
     /// scan that table.
     unchecked_writer: Pool,
     readers: Pool,
-    /// The data folder's lock. `None` in a [`SqliteReader`].
+    /// The data folder's lock. `None` if the store only reads.
     lock: Option<durable_fs::FileLock>,
+    files: Arc<files::DatabaseFiles>,
     /// The expiry times of renewed leases and reports are rounded up to a multiple of this
     /// duration, which is at least a millisecond. See
     /// [`Store::open_sqlite_quiet`](crate::Store::open_sqlite_quiet).
@@ -77,6 +82,27 @@ struct SqliteBackend {
     disk: disk::DiskState,
     detector: RollbackDetector,
     notifier: Notifier,
+}
+
+impl SqliteBackend {
+    /// Runs a statement that writes, as a transaction of its own.
+    async fn write(&self, query: Query<'_>) -> StoreResult<Output> {
+        self.files.check()?;
+        let output = self.writer.run(query).await;
+        let output = output.map_err(|error| self.with_lock_holder(error))?;
+        self.files.check()?;
+        Ok(output)
+    }
+
+    /// Adds the other process that is writing, if any, to the cause of a failed write.
+    fn with_lock_holder(&self, error: StoreError) -> StoreError {
+        if let StoreError::Unavailable(cause) = &error
+            && let Some(holder) = holders::find_holder(&self.files.database, &holders::WRITE_LOCK)
+        {
+            return StoreError::Unavailable(format!("{cause}. The lock belongs to {holder}"));
+        }
+        error
+    }
 }
 
 #[async_trait]
@@ -90,8 +116,16 @@ impl Backend for SqliteBackend {
     }
 
     /// Runs `body` without a time limit, because SQLite has no server that could be unreachable.
+    /// After the files were moved, reads fail too. A read could find the rows of a commit that was
+    /// under way during the move, and they would then be acknowledged as duplicates.
     fn supervise<'a>(&'a self, _: Operation, body: Next<'a>) -> Next<'a> {
-        body
+        let Err(moved) = self.files.check_again() else {
+            return body;
+        };
+        Box::pin(async move {
+            self.complete_moved_file().await;
+            Err(moved)
+        })
     }
 
     /// Does nothing, because SQLite syncs a commit to the disk before the commit becomes visible.
@@ -100,19 +134,19 @@ impl Backend for SqliteBackend {
     }
 
     async fn fetch(&self, access: Access, sql: Sql, params: Params<'_>) -> StoreResult<Vec<Row>> {
-        let pool = match access {
-            Access::Read | Access::Coordination => &self.readers,
+        let output = match access {
+            Access::Read | Access::Coordination => self.readers.run(Query::new(sql, params)).await,
             Access::Write => {
                 self.protect_reserve().await;
-                &self.writer
+                self.write(Query::new(sql, params)).await
             }
         };
-        Ok(pool.run(Query::new(sql, params)).await?.rows)
+        Ok(output?.rows)
     }
 
     async fn execute(&self, sql: Sql, params: Params<'_>) -> StoreResult<u64> {
         self.protect_reserve().await;
-        Ok(self.writer.run(Query::new(sql, params)).await?.affected)
+        Ok(self.write(Query::new(sql, params)).await?.affected)
     }
 
     async fn begin<'a>(
@@ -131,8 +165,11 @@ impl Backend for SqliteBackend {
         Box::pin(self.writer.poll(commit))
     }
 
-    async fn has_room(&self, bytes: u64) -> bool {
-        self.has_room_after_reclaim(bytes).await
+    async fn ensure_room(&self, bytes: u64) -> StoreResult<()> {
+        if self.has_room_after_reclaim(bytes).await {
+            return Ok(());
+        }
+        Err(self.explain_lack_of_room(bytes))
     }
 
     async fn reclaim_disk(&self) -> StoreResult<()> {
@@ -171,7 +208,7 @@ impl Backend for SqliteBackend {
 
     async fn probe(&self) -> StoreResult<()> {
         for sql in PROBE {
-            self.writer.run(Query::new(sql, &[])).await?;
+            self.write(Query::new(sql, &[])).await?;
         }
         Ok(())
     }
@@ -179,6 +216,9 @@ impl Backend for SqliteBackend {
     async fn close(&self) {
         // Ignore a failure or a timeout: the next process finishes reclaiming the disk.
         let _ = tokio::time::timeout(RECLAIM_TIMEOUT_AT_CLOSE, self.reclaim_if_due()).await;
+        if self.files.check().is_err() {
+            self.complete_moved_file().await;
+        }
         // Close the readers first, so that the writer is the last connection to close. SQLite
         // checkpoints the WAL on the last connection, and a checkpoint has to write.
         self.readers.close().await;

@@ -4,6 +4,7 @@ use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -11,6 +12,7 @@ use rusqlite::types::FromSql;
 use rusqlite::{Connection, OpenFlags};
 
 use super::disk::DiskState;
+use super::files::DatabaseFiles;
 use super::migrate::migrate;
 use super::pool::Pool;
 use super::{BUSY_TIMEOUT, SqliteBackend};
@@ -74,6 +76,17 @@ pub enum OpenError {
         /// The actual value.
         found: String,
     },
+    /// The schema is older than this program's, and the database was opened only for reading.
+    #[error(
+        "the database schema is at version {found}, but this release uses version {known}; start \
+         or restart the host with this release, which migrates it"
+    )]
+    Unmigrated {
+        /// The last migration applied to the database.
+        found: i64,
+        /// The last migration of this program.
+        known: i64,
+    },
     /// A query failed, or the schema is incompatible.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -111,16 +124,23 @@ impl SqliteBackend {
             .mode(0o640)
             .open(folder.join(DATABASE_FILE));
 
+        let files = Arc::new(DatabaseFiles::new(folder));
         let pool = |size, settings: &'static [Setting], foreign_keys| {
-            let file = folder.join(DATABASE_FILE);
+            let files = Arc::clone(&files);
             Pool::new(size, move || {
+                // A later connection must not create or open another database. SQLite would delete
+                // the WAL of this one, or apply it to the other.
+                files.check()?;
+                let mut access = OpenFlags::SQLITE_OPEN_READ_WRITE;
+                access.set(OpenFlags::SQLITE_OPEN_CREATE, !files.are_opened());
+
+                let file = &files.database;
                 // The mode can be chosen only while the file is empty, and setting it later would
                 // cause a write.
                 let is_new = !file.metadata().is_ok_and(|file| file.len() > 0);
                 let first = is_new.then_some(&("auto_vacuum", "INCREMENTAL"));
                 let settings = first.into_iter().chain(SETTINGS).chain(settings);
-                let access = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE;
-                let connection = connect(&file, access, settings)?;
+                let connection = connect(file, access, settings)?;
                 check_settings(&connection, foreign_keys)?;
                 Ok(connection)
             })
@@ -132,6 +152,7 @@ impl SqliteBackend {
             Ok(connection.execute_batch(END_LEASES)?)
         };
         writer.call(prepare).await?;
+        files.record_opened();
         let readers = pool(READERS, READER, ForeignKeys::Checked);
         readers.connect().await?;
 
@@ -140,6 +161,7 @@ impl SqliteBackend {
             unchecked_writer: pool(1, UNCHECKED_WRITER, ForeignKeys::Unchecked),
             readers,
             lock: Some(lock),
+            files,
             disk: DiskState::new(folder),
             expiry_step: Duration::from_millis(1),
             detector: Default::default(),

@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -21,10 +21,23 @@ use crate::error::{StoreError, StoreFuture, StoreResult, unavailable};
 /// How long a caller waits for a free connection.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A connection is free only once its jobs have run, so they are all its current holder's.
-const MAX_JOBS: usize = 8;
-
 type Job = Box<dyn FnOnce() + Send>;
+
+/// The jobs of one connection's thread. They are all its current holder's, because a connection is
+/// free only once its jobs have run. There are at most three: a call, a rollback and a last job.
+#[derive(Clone)]
+struct Queue {
+    jobs: Sender<Job>,
+    /// Locked while a call is queued or running, even if its caller has stopped waiting.
+    call: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Queue {
+    fn push(&self, job: impl FnOnce() + Send + 'static) {
+        // The thread outlives its senders.
+        let _ = self.jobs.send(Box::new(job));
+    }
+}
 
 thread_local! {
     /// The connection of a pool's thread. The next job opens a new one if there is none.
@@ -42,14 +55,14 @@ struct Shared {
     size: u32,
     permits: Arc<Semaphore>,
     /// The latest to be used comes last, and is used next, because its caches are warm.
-    idle: Mutex<Vec<SyncSender<Job>>>,
+    idle: Mutex<Vec<Queue>>,
 }
 
 /// The exclusive use of one connection. Its jobs run in order, even if their callers stop waiting.
 pub(super) struct Handle {
     pool: Pool,
     /// `None` if the handle was acquired on the connection's own thread.
-    thread: Option<(SyncSender<Job>, OwnedSemaphorePermit)>,
+    thread: Option<(Queue, OwnedSemaphorePermit)>,
     /// Whether a job may be unfinished, with nobody waiting for it.
     is_busy: AtomicBool,
 }
@@ -115,8 +128,8 @@ impl Pool {
     }
 
     /// Starts a thread, which ends with the last sender.
-    fn spawn(&self) -> StoreResult<SyncSender<Job>> {
-        let (jobs, queue) = sync_channel::<Job>(MAX_JOBS);
+    fn spawn(&self) -> StoreResult<Queue> {
+        let (jobs, queue) = channel::<Job>();
         let owner = self.id();
         let serve = move || {
             OWNER.set(owner);
@@ -132,7 +145,10 @@ impl Pool {
         thread
             .spawn(serve)
             .map_err(|error| unavailable(&failure(error)))?;
-        Ok(jobs)
+        Ok(Queue {
+            jobs,
+            call: Arc::default(),
+        })
     }
 
     /// Runs `work` with a free connection.
@@ -205,8 +221,13 @@ impl Handle {
             return self.call_here(work);
         };
         let pool = self.pool.clone();
+        let turn = Arc::clone(&jobs.call).lock_owned().await;
+        let job = move || {
+            let _turn = turn;
+            pool.with_connection(work)
+        };
         self.is_busy.store(true, Ordering::Relaxed);
-        let result = submit(jobs, move || pool.with_connection(work)).await;
+        let result = submit(jobs, job).await;
         self.is_busy.store(false, Ordering::Relaxed);
         result?
     }
@@ -242,7 +263,7 @@ impl Handle {
         };
         self.is_busy.store(true, Ordering::Relaxed);
         match &self.thread {
-            Some((jobs, _)) => drop(jobs.try_send(Box::new(roll_back))),
+            Some((jobs, _)) => jobs.push(roll_back),
             None => roll_back(),
         }
     }
@@ -259,7 +280,7 @@ impl Drop for Handle {
                 thread: Some((jobs.clone(), permit)),
                 is_busy: false.into(),
             };
-            let _ = jobs.try_send(Box::new(move || drop(rest)));
+            jobs.push(move || drop(rest));
         } else {
             self.pool.0.idle.lock().push(jobs);
         }
@@ -267,12 +288,12 @@ impl Drop for Handle {
 }
 
 async fn submit<T: Send + 'static>(
-    jobs: &SyncSender<Job>,
+    jobs: &Queue,
     job: impl FnOnce() -> T + Send + 'static,
 ) -> StoreResult<T> {
     let (reply, result) = oneshot::channel();
-    // If the job is lost or panics, `reply` is dropped.
-    let _ = jobs.try_send(Box::new(move || drop(reply.send(job()))));
+    // If the job panics, `reply` is dropped.
+    jobs.push(move || drop(reply.send(job())));
     let result = result.await;
     result.map_err(|_| unavailable("a call to SQLite panicked; report this as a bug"))
 }
@@ -280,6 +301,7 @@ async fn submit<T: Send + 'static>(
 #[cfg(test)]
 mod tests {
     use std::assert_matches;
+    use std::sync::mpsc::sync_channel;
 
     use futures::FutureExt;
 
@@ -311,6 +333,36 @@ mod tests {
         assert_matches!(result.await, Err(StoreError::Unavailable(_)));
         let is_autocommit = pool.call(|connection| Ok(connection.is_autocommit()));
         assert!(is_autocommit.await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn abandoned_calls_lose_neither_a_later_call_nor_the_rollback() {
+        for rolls_back in [false, true] {
+            let pool = pool(1);
+            let handle = pool.acquire().await.unwrap();
+            let (release, released) = sync_channel::<()>(0);
+            let stuck = handle.call(move |connection| -> StoreResult<_> {
+                connection.execute_batch("BEGIN")?;
+                Ok(released.recv())
+            });
+            assert!(stuck.now_or_never().is_none());
+            for _ in 0..100 {
+                let abandoned = handle.call(|_| StoreResult::Ok(()));
+                assert!(abandoned.now_or_never().is_none());
+            }
+
+            let is_autocommit =
+                |connection: &Connection| StoreResult::Ok(connection.is_autocommit());
+            if rolls_back {
+                handle.abandon_transaction();
+                drop((handle, release));
+                assert!(pool.call(is_autocommit).await.unwrap());
+            } else {
+                let (result, ()) =
+                    tokio::join!(handle.call(is_autocommit), async { drop(release) });
+                assert!(!result.unwrap());
+            }
+        }
     }
 
     #[tokio::test]

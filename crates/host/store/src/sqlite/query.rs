@@ -87,13 +87,12 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// Calls `visit` with each result row of `sql`, until it returns false. Returns the number of
-    /// affected rows.
+    /// Adds the result rows of `sql` to `table`. Returns the number of affected rows.
     fn run_statement(
         &self,
         sql: &str,
         connection: &Connection,
-        mut visit: impl FnMut(&rusqlite::Row<'_>) -> rusqlite::Result<bool>,
+        table: &mut Table,
     ) -> rusqlite::Result<u64> {
         let mut statement = connection.prepare_cached(sql)?;
         let width = self.values.len() / self.rows.max(1);
@@ -104,9 +103,9 @@ impl<'a> Query<'a> {
                 statement.raw_bind_parameter(number, value)?;
             }
             let mut results = statement.raw_query();
-            while let Some(result) = results.next()?
-                && visit(result)?
-            {}
+            while let Some(result) = results.next()? {
+                table.push(result)?;
+            }
             drop(results);
             if !statement.readonly() {
                 affected += connection.changes();
@@ -118,8 +117,7 @@ impl<'a> Query<'a> {
     fn run_into(&self, connection: &Connection, output: &mut Output) -> rusqlite::Result<()> {
         for sql in self.sql.as_str().split_terminator(';') {
             let mut table = Table::default();
-            let copy = |row: &rusqlite::Row<'_>| table.push(row).map(|()| true);
-            output.affected += self.run_statement(sql, connection, copy)?;
+            output.affected += self.run_statement(sql, connection, &mut table)?;
             table.move_rows_to(&mut output.rows);
         }
         Ok(())
@@ -127,22 +125,6 @@ impl<'a> Query<'a> {
 
     pub(super) fn run(&self, connection: &Connection) -> StoreResult<Output> {
         Ok(run_all(std::slice::from_ref(self), connection)?)
-    }
-
-    /// Passes the rows of a single statement to `take` one by one, until it returns false.
-    pub(super) fn stream(
-        &self,
-        connection: &Connection,
-        mut take: impl FnMut(Row) -> bool,
-    ) -> StoreResult<()> {
-        let mut rows = Vec::new();
-        self.run_statement(self.sql.as_str(), connection, |row| {
-            let mut table = Table::default();
-            table.push(row)?;
-            table.move_rows_to(&mut rows);
-            Ok(rows.pop().is_some_and(&mut take))
-        })?;
-        Ok(())
     }
 }
 

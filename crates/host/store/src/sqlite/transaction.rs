@@ -10,7 +10,7 @@ use super::SqliteBackend;
 use super::pool::Handle;
 use super::query::Query;
 use crate::error::{StoreError, StoreResult};
-use crate::model::{Lease, RollbackDetector};
+use crate::model::Lease;
 use crate::sql::backend::{
     BackendTransaction, LockedSpace, LockedSpaces, TransactionKind, WriteError,
 };
@@ -37,7 +37,7 @@ pub(super) const COUNT_WRITE: &str = "INSERT INTO shard_writes (shard, writes) V
 pub(super) struct SqliteTransaction<'a> {
     connection: Handle,
     has_ended: bool,
-    detector: &'a RollbackDetector,
+    backend: &'a SqliteBackend,
     /// The regular writer connection. It is held unused while the transaction runs on the
     /// connection without foreign key checks, so that no other write runs at the same time.
     _idle_writer: Option<Handle>,
@@ -51,7 +51,9 @@ impl<'a> SqliteTransaction<'a> {
         kind: TransactionKind,
         leases: &[Lease],
     ) -> StoreResult<Box<SqliteTransaction<'a>>> {
-        let writer = backend.writer.acquire().await?;
+        backend.files.check()?;
+        let with_holder = |error| backend.with_lock_holder(error);
+        let writer = backend.writer.acquire().await.map_err(with_holder)?;
         let (connection, _idle_writer) = match kind {
             TransactionKind::DeleteVersions => {
                 (backend.unchecked_writer.acquire().await?, Some(writer))
@@ -61,7 +63,7 @@ impl<'a> SqliteTransaction<'a> {
         let transaction = Box::new(SqliteTransaction {
             connection,
             has_ended: false,
-            detector: &backend.detector,
+            backend,
             _idle_writer,
         });
 
@@ -74,7 +76,8 @@ impl<'a> SqliteTransaction<'a> {
         let current = transaction
             .connection
             .run_all::<StoreError>(queries)
-            .await?;
+            .await
+            .map_err(with_holder)?;
         if current.rows.len() < leases.len() {
             return Err(StoreError::Fenced);
         }
@@ -84,7 +87,7 @@ impl<'a> SqliteTransaction<'a> {
     async fn end(&mut self, sql: &'static str) -> StoreResult<()> {
         self.connection.run(Query::new(sql, &[])).await?;
         self.has_ended = true;
-        Ok(())
+        self.backend.files.check()
     }
 }
 
@@ -150,9 +153,10 @@ impl BackendTransaction for SqliteTransaction<'_> {
         };
         let count = self.fetch(COUNT_WRITE.into(), &[&shard]).await?.pop();
         let writes: i64 = row::required(count)?.get(0)?;
-        self.detector.ensure(writes > self.detector.writes(shard))?;
+        let detector = &self.backend.detector;
+        detector.ensure(writes > detector.writes(shard))?;
         self.end("COMMIT").await?;
-        self.detector.record_writes(shard, writes);
+        detector.record_writes(shard, writes);
         Ok(())
     }
 

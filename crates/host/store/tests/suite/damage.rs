@@ -2,17 +2,17 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures::TryStreamExt;
 use minca_record::content_id::ContentId;
 use minca_sync::run::Span;
 use minca_sync::shallow::Depth;
 use rows::{RowQuery, StoredVersion, VersionRow};
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use store::postgres::{PostgresOptions, migrate};
-use store::{Lease, PostgresReader, SpaceReader, SqliteReader, Store};
+use store::{Lease, Store};
 use tempfile::TempDir;
 use testkit::postgres_server::Server;
 
+use crate::conformance::export::export;
 use crate::conformance::model::{commit, insert_batch, stored, version};
 use crate::conformance::{AN_HOUR, host_space};
 
@@ -105,22 +105,10 @@ impl Fixture {
         (space, lease)
     }
 
-    async fn export(&self, space: &ContentId) -> Vec<StoredVersion> {
-        let mut reader: Box<dyn SpaceReader> = match &self.database {
-            Database::Sqlite(folder) => Box::new(SqliteReader::open(folder.path()).await.unwrap()),
-            Database::Postgres(server) => {
-                let options = PostgresOptions::new(&server.url(), 6, AN_HOUR).unwrap();
-                Box::new(PostgresReader::open(&options).await.unwrap())
-            }
-        };
-        let versions = reader.all_versions(space).await.unwrap();
-        versions.try_collect().await.unwrap()
-    }
-
     /// Asserts that an export and a flush find the damage, and return exactly the other versions.
     async fn assert_scans_skip_damage(&self, space: &ContentId, lease: &Lease, case: &str) {
         let intact = [stored(&version(1)), stored(&version(3))];
-        let mut exported = self.export(space).await;
+        let mut exported = export(&self.store, space).await;
         assert!(exported.remove(1).is_damaged(), "{case}");
         assert_eq!(exported, intact, "{case}");
         for is_first_flush in [true, false] {

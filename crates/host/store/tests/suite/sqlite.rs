@@ -1,5 +1,6 @@
 //! Runs the conformance suite against SQLite, and tests SQLite-specific behaviour.
 
+mod moved;
 mod processes;
 
 use std::assert_matches;
@@ -122,9 +123,8 @@ async fn a_folder_creation_error_omits_the_path() {
 }
 
 #[tokio::test]
-async fn a_reader_sees_a_snapshot_and_does_not_block_a_running_host() {
+async fn a_reader_sees_the_latest_commit_and_does_not_block_a_running_host() {
     use crate::conformance::model::{commit, insert_batch, stored, version};
-    use store::SqliteReader;
 
     let Fixture { store, folder } = setup().await;
     let (space_id, lease) = conformance::host_space(&store, 1).await;
@@ -133,22 +133,11 @@ async fn a_reader_sees_a_snapshot_and_does_not_block_a_running_host() {
     let ids = [first.id, second.id];
     commit(&store, &lease, space_id, insert_batch(vec![first.clone()])).await;
 
-    let reader = SqliteReader::open(folder.path())
-        .await
-        .unwrap()
-        .into_store();
+    let reader = Store::observe_sqlite(folder.path()).await.unwrap();
     let opened = reader.open_space(&space_id).await.unwrap();
     assert_eq!(opened, store.open_space(&space_id).await.unwrap());
     assert!(opened.is_some());
     commit(&store, &lease, space_id, insert_batch(vec![second.clone()])).await;
-    let before = reader.versions(&space_id, &ids, usize::MAX).await.unwrap();
-    assert_eq!(before, [stored(&first)]);
-    reader.close().await;
-
-    let reader = SqliteReader::open(folder.path())
-        .await
-        .unwrap()
-        .into_store();
     let after = reader.versions(&space_id, &ids, usize::MAX).await.unwrap();
     assert_eq!(after, [stored(&first), stored(&second)]);
     let unknown = minca_record::content_id::ContentId::of(b"another space");
@@ -162,7 +151,6 @@ async fn a_reader_sees_a_snapshot_and_does_not_block_a_running_host() {
 #[tokio::test]
 async fn a_reader_neither_modifies_a_stopped_hosts_folder_nor_blocks_a_start() {
     use crate::conformance::model::{commit, insert_batch, stored, version};
-    use store::SqliteReader;
 
     let Fixture { store, folder } = setup().await;
     let (space_id, lease) = conformance::host_space(&store, 1).await;
@@ -173,10 +161,7 @@ async fn a_reader_neither_modifies_a_stopped_hosts_folder_nor_blocks_a_start() {
     let database = folder.path().join("holdfast.sqlite");
     let before = std::fs::read(&database).unwrap();
 
-    let reader = SqliteReader::open(folder.path())
-        .await
-        .unwrap()
-        .into_store();
+    let reader = Store::observe_sqlite(folder.path()).await.unwrap();
     let read = reader
         .versions(&space_id, &[first.id], usize::MAX)
         .await
@@ -189,17 +174,14 @@ async fn a_reader_neither_modifies_a_stopped_hosts_folder_nor_blocks_a_start() {
         .versions(&space_id, &[version(2).id], usize::MAX)
         .await
         .unwrap();
-    assert_eq!(read, [], "the reader sees a snapshot");
+    assert_eq!(read, [stored(&version(2))]);
     reader.close().await;
     host.close().await;
     drop(host);
     assert_ne!(std::fs::read(&database).unwrap(), before, "the host wrote");
 
     let before = std::fs::read(&database).unwrap();
-    let reader = SqliteReader::open(folder.path())
-        .await
-        .unwrap()
-        .into_store();
+    let reader = Store::observe_sqlite(folder.path()).await.unwrap();
     assert!(reader.open_space(&space_id).await.unwrap().is_some());
     reader.close().await;
     assert_eq!(std::fs::read(&database).unwrap(), before);
@@ -208,7 +190,7 @@ async fn a_reader_neither_modifies_a_stopped_hosts_folder_nor_blocks_a_start() {
 #[tokio::test]
 async fn a_reader_creates_no_folder_and_no_database() {
     let folder = tempfile::tempdir().unwrap();
-    let error = store::SqliteReader::open(folder.path()).await.err();
+    let error = Store::observe_sqlite(folder.path()).await.err();
     assert_matches!(error, Some(OpenError::Folder(std::io::ErrorKind::NotFound)));
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }
@@ -216,7 +198,6 @@ async fn a_reader_creates_no_folder_and_no_database() {
 #[tokio::test]
 async fn a_reader_sees_commits_left_in_the_wal_by_a_killed_host() {
     use crate::conformance::model::{commit, insert_batch, stored, version};
-    use store::SqliteReader;
 
     let Fixture { store, folder } = setup().await;
     let (space_id, lease) = conformance::host_space(&store, 1).await;
@@ -230,10 +211,7 @@ async fn a_reader_sees_commits_left_in_the_wal_by_a_killed_host() {
     assert!(log.metadata().unwrap().len() > 0);
     store.close().await;
 
-    let reader = SqliteReader::open(crashed.path())
-        .await
-        .unwrap()
-        .into_store();
+    let reader = Store::observe_sqlite(crashed.path()).await.unwrap();
     let read = reader
         .versions(&space_id, &[first.id], usize::MAX)
         .await
@@ -243,14 +221,38 @@ async fn a_reader_sees_commits_left_in_the_wal_by_a_killed_host() {
 }
 
 #[tokio::test]
-#[ignore = "slow: ./test core"]
-async fn a_reader_streams_a_consistent_snapshot() {
+async fn a_paused_export_lets_the_wal_be_emptied() {
+    use crate::conformance::model::{commit, insert_batch, version};
+    use futures::TryStreamExt;
+
     let Fixture { store, folder } = setup().await;
-    conformance::snapshot_reader::a_reader_streams_a_consistent_snapshot(&store, async || {
-        store::SqliteReader::open(folder.path()).await.unwrap()
-    })
-    .await;
+    let (space_id, lease) = conformance::host_space(&store, 1).await;
+    let batch = insert_batch((0..1_100).map(version).collect());
+    commit(&store, &lease, space_id, batch).await;
+    let reader = Store::observe_sqlite(folder.path()).await.unwrap();
+    let export = store::SpaceExport::start(&reader, &space_id).await.unwrap();
+    let mut versions = export.versions();
+    versions.try_next().await.unwrap();
+
+    commit(&store, &lease, space_id, insert_batch(vec![version(2_000)])).await;
+    store.reclaim_disk().await.unwrap();
+    let wal = folder.path().join("holdfast.sqlite-wal");
+    assert_eq!(wal.metadata().unwrap().len(), 0);
+    assert_eq!(versions.try_collect::<Vec<_>>().await.unwrap().len(), 1_099);
+}
+
+#[tokio::test]
+async fn a_reader_of_an_unmigrated_database_asks_for_a_restart() {
+    let Fixture { store, folder } = setup().await;
     store.close().await;
+    let rewind = "DELETE FROM _sqlx_migrations WHERE version > 4";
+    Database::open(&folder).execute(rewind).await;
+
+    let error = Store::observe_sqlite(folder.path()).await.err().unwrap();
+    assert_matches!(error, OpenError::Unmigrated { found: 4, .. });
+    assert!(error.to_string().contains("restart the host"), "{error}");
+    let is_intact = store::is_sqlite_intact(folder.path(), store::IntegrityCheck::Pages);
+    assert!(is_intact.await.unwrap());
 }
 
 #[tokio::test]

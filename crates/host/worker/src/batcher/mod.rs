@@ -289,7 +289,7 @@ impl Batcher {
         let label = match result {
             Ok(()) => "ok",
             Err(StoreFailure::NotOwner) => "fenced",
-            Err(StoreFailure::Unavailable | StoreFailure::Conflict) => "error",
+            Err(StoreFailure::Unavailable | StoreFailure::Conflict | StoreFailure::Full) => "error",
         };
         self.results.with_label_values(&[label]).inc();
         record_result(&span, label, label == "error");
@@ -371,6 +371,20 @@ impl Lane {
                     let middle = leases[leases.len() / 2];
                     let is_before = |commit: &&Commit| commit.lease != middle;
                     group.iter().take_while(is_before).count()
+                }
+                Err(error) if error.is_out_of_room() => {
+                    // Deletions may use the disk's reserve, so other spaces' writes must not hold
+                    // them back.
+                    let (deletions, writes): (Vec<_>, Vec<_>) = group
+                        .into_iter()
+                        .partition(|commit| commit.batch.batch.only_deletes());
+                    if writes.is_empty() {
+                        self.finish(deletions, std::iter::repeat(Err(StoreFailure::Full)));
+                    } else {
+                        self.finish(writes, std::iter::repeat(Err(StoreFailure::Full)));
+                        groups.push(deletions);
+                    }
+                    continue;
                 }
                 Err(error) => {
                     self.finish(group, std::iter::repeat(Err(to_store_failure(error))));

@@ -77,6 +77,13 @@ impl Server {
         run(command.stdout(std::fs::File::create(file).unwrap()));
     }
 
+    /// Starts `pg_dump`, which writes to a pipe. It keeps its locks until its output has been read.
+    pub fn start_dump(&self) -> std::process::Child {
+        let mut command = self.client("pg_dump");
+        command.arg("--dbname=postgres").stdout(Stdio::piped());
+        command.spawn().unwrap()
+    }
+
     /// Loads a file that [`Server::dump_to`] wrote.
     pub fn load_from(&self, file: &std::path::Path) {
         let mut command = self.client("psql");

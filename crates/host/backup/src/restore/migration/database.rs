@@ -14,7 +14,7 @@ use futures::{StreamExt, TryStreamExt};
 use minca_record::content_id::ContentId;
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileId};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension};
+use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension, ffi};
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 use tokio::sync::{Mutex, mpsc};
 
@@ -68,6 +68,19 @@ pub enum ReferenceError {
     /// SQLite's own check has failed.
     #[error("host.sqlite is damaged ({0}): copy the whole folder again, with its host stopped")]
     Damaged(String),
+    /// A table lacks a column, or a column has another type.
+    #[error(
+        "host.sqlite has an unknown layout ({0}): check that Holdfast supports that host's release"
+    )]
+    UnknownLayout(String),
+    /// SQLite sorts a large space in a temporary file.
+    #[error(
+        "the temporary folder is full or not writable: free space there, or set TMPDIR to another"
+    )]
+    TemporaryFolder,
+    /// SQLite failed for a reason other than the file's contents.
+    #[error("cannot read host.sqlite ({0}): check the disk, the permissions and the memory limit")]
+    Read(String),
     /// The entry with this key is invalid. The key identifies a tenant.
     #[error("host.sqlite has an invalid entry: repair or delete the row {0:?} of `entries`")]
     InvalidEntry(String),
@@ -81,9 +94,19 @@ pub enum ReferenceError {
 
 impl From<rusqlite::Error> for ReferenceError {
     fn from(error: rusqlite::Error) -> ReferenceError {
-        match error.sqlite_error_code() {
-            Some(ErrorCode::NotADatabase) => ReferenceError::NotADatabase,
-            _ => ReferenceError::Damaged(error.to_string()),
+        // The driver's other errors are about a statement or the type of a column.
+        let Some(failure) = error.sqlite_error() else {
+            return ReferenceError::UnknownLayout(error.to_string());
+        };
+        match (failure.code, failure.extended_code) {
+            (ErrorCode::NotADatabase, _) => ReferenceError::NotADatabase,
+            (ErrorCode::DatabaseCorrupt, _) => ReferenceError::Damaged(error.to_string()),
+            // The database is read-only, so SQLite writes only temporary files.
+            (_, ffi::SQLITE_FULL | ffi::SQLITE_IOERR_WRITE | ffi::SQLITE_IOERR_GETTEMPPATH) => {
+                ReferenceError::TemporaryFolder
+            }
+            (_, ffi::SQLITE_ERROR) => ReferenceError::UnknownLayout(error.to_string()),
+            _ => ReferenceError::Read(error.to_string()),
         }
     }
 }

@@ -306,8 +306,7 @@ impl World {
         self.service = Arc::new(service);
         // The tests are the worker, and apply no changes that a request could wait for.
         self.execute("CREATE TRIGGER IF NOT EXISTS no_outbox BEFORE INSERT ON outbox BEGIN SELECT RAISE(IGNORE); END").await;
-        let data = self.database.folder.path().to_owned();
-        let admin = crate::admin_context(&store, &self.service, data, host_time).await;
+        let admin = crate::admin_context(&store, &self.service, host_time).await;
         let token = AdminToken::new(ADMIN_TOKEN);
         let api = admin::routes(admin, token);
         self.routes = routes(Arc::clone(&self.service), key("host"), &settings).merge(api);

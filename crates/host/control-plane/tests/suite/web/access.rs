@@ -45,8 +45,7 @@ impl AdminPort {
 #[tokio::test]
 async fn the_document_has_every_path_of_the_api() {
     let host = AdminPort::start(priced(), || NOW).await.host;
-    let data = host.folder.path().join("data");
-    let context = crate::admin_context(&host.store, &host.service, data, || NOW).await;
+    let context = crate::admin_context(&host.store, &host.service, || NOW).await;
     // axum exposes its paths only through `Debug`.
     let debug = format!("{:?}", admin::routes(context, AdminToken::new(TOKEN)));
     let routed = debug.split('"').filter(|part| part.starts_with("/admin"));

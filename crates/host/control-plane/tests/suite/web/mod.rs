@@ -201,8 +201,7 @@ impl AdminPort {
 
 /// Starts an admin port on the host's database, and returns its origin.
 async fn serve_admin(host: &Host, name: &str, token: &str, clock: fn() -> u64) -> String {
-    let data = host.folder.path().join("data");
-    let mut admin = crate::admin_context(&host.store, &host.service, data, clock).await;
+    let mut admin = crate::admin_context(&host.store, &host.service, clock).await;
     admin.host_name = name.to_owned();
     let status = admin::HostStatus {
         did: Some(did(HOST).to_string()),

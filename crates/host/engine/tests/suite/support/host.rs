@@ -80,6 +80,8 @@ pub struct Host {
     pub failure: StoreFailure,
     /// Whether a commit that fails as `Unavailable` is applied anyway.
     pub persist_on_failure: bool,
+    /// Whether every commit fails unless it only deletes.
+    pub is_disk_full: bool,
     /// Number of upcoming reads that fail.
     pub failing_reads: usize,
     /// Number of upcoming validation jobs that fail.
@@ -142,6 +144,7 @@ impl Host {
             failing_commits: 0,
             failure: StoreFailure::Unavailable,
             persist_on_failure: false,
+            is_disk_full: false,
             failing_reads: 0,
             failing_validations: 0,
             fail_one_in: None,
@@ -410,6 +413,12 @@ impl Host {
                 outcome: Err(StoreFailure::Conflict),
             };
         }
+        if self.is_disk_full && !batch.only_deletes() {
+            return Event::Committed {
+                job,
+                outcome: Err(StoreFailure::Full),
+            };
+        }
         if self.failing_commits > 0 || self.fails_randomly() {
             self.failing_commits = self.failing_commits.saturating_sub(1);
             if self.persist_on_failure && self.failure == StoreFailure::Unavailable {
@@ -431,6 +440,15 @@ impl Host {
     fn write(&mut self, batch: &rows::Batch) {
         self.rows.commit(batch).expect("a consistent batch");
         self.files.commit(batch);
+    }
+
+    /// Runs for `duration`, in steps of 50 ms.
+    pub fn run_for(&mut self, duration: Millis) {
+        for _ in 0..duration / 50 {
+            while self.step() {}
+            self.now += 50;
+            self.event(Event::Tick);
+        }
     }
 
     /// Runs until the engine is idle, advancing time to timers that are due within a minute.

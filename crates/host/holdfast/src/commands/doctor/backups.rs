@@ -144,11 +144,7 @@ impl Storage {
                 ownership::guard(&self.config, database, &opened.bucket, Default::default())?;
             Box::pin(guard.verify(Duration::ZERO)).await?;
             let status = opened.bucket.checkpoint_status(database.store()).await?;
-            // `database` may be a snapshot from before a running host's latest checkpoint.
-            let current = Database::open_unlocked(&self.config).await?;
-            let watermark = current.store().watermark().await;
-            current.close().await;
-            if status.with_watermark(watermark?).needs_recovery() {
+            if status.needs_recovery() {
                 bail!(
                     "the database is older than the bucket: start the host, which recovers from the bucket"
                 );

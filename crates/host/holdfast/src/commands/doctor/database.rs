@@ -98,7 +98,17 @@ pub(super) async fn check_database(config: Arc<Config>) -> Result<(Finding, Opti
         config.store_kind()
     );
     let size = tokio::time::timeout(SIZE_TIMEOUT, database.store().database_size()).await;
-    let finding = if !is_file_checked {
+    let long_read = if config.uses_postgres() {
+        None
+    } else {
+        store::find_long_read(&config.data).await
+    };
+    let finding = if let Some(reader) = long_read {
+        Finding::Warn(format!(
+            "{text}, but {reader} keeps a read open: end it, because the WAL grows meanwhile until \
+             writes stop"
+        ))
+    } else if !is_file_checked {
         Finding::Warn(format!(
             "{text}, but the file is too large or slow to check here: `holdfast verify` reads all of it while the host is stopped"
         ))

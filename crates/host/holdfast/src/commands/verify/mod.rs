@@ -111,7 +111,7 @@ async fn compare(
         Err(DatabaseError::Folder {
             source: store::OpenError::InUse,
             ..
-        }) if !args.repair => Database::observe_sqlite(config).await?,
+        }) if !args.repair => Database::open_shared(config).await?,
         opened => opened?,
     };
 

@@ -1,5 +1,8 @@
 //! Schema migration and the compatibility check.
 
+mod waiting;
+
+use std::cell::OnceCell;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -7,13 +10,15 @@ use futures::future::LocalBoxFuture;
 use sqlx::migrate::{Migrate, MigrateError, Migrator};
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row};
 
-use super::connect::Session;
 use super::error::store_error;
 use super::running::check_stopped;
 use super::settings::check_encoding;
 use super::{OpenError, PostgresOptions};
 use crate::error::{StoreError, StoreResult, corrupt};
 use crate::sql::schema;
+use waiting::retry_while_locked;
+
+pub use waiting::DEFAULT_LOCK_WAIT;
 
 static MIGRATIONS: LazyLock<Migrator> = LazyLock::new(|| schema::migrator(schema::POSTGRES));
 
@@ -55,32 +60,43 @@ pub struct MigrationOutcome {
 /// # Errors
 /// [`OpenError::Shards`] if the database has a different number of shards;
 /// [`OpenError::Encoding`]; [`OpenError::InUse`] if a migration would break a running process;
-/// [`StoreError::UnknownSchema`] if its schema is newer and incompatible; connection errors.
+/// [`OpenError::Locked`] after [`DEFAULT_LOCK_WAIT`]; [`StoreError::UnknownSchema`] if its schema is
+/// newer and incompatible; connection errors.
 pub fn migrate(
     options: &PostgresOptions,
     shards: Option<u32>,
 ) -> LocalBoxFuture<'_, Result<MigrationOutcome, OpenError>> {
-    apply(&MIGRATIONS, options, shards)
+    Box::pin(async move { migrate_within(options, shards, DEFAULT_LOCK_WAIT, &mut |_| {}).await })
 }
 
-fn apply<'a>(
-    migrations: &'a Migrator,
+/// Like [`migrate`], but keeps trying to get its locks for `lock_wait`. Calls `report` with each
+/// process that it waits for.
+pub fn migrate_within<'a>(
     options: &'a PostgresOptions,
     shards: Option<u32>,
+    lock_wait: Duration,
+    report: &'a mut dyn FnMut(&str),
 ) -> LocalBoxFuture<'a, Result<MigrationOutcome, OpenError>> {
-    Box::pin(async move {
-        // Connect without the session's timeouts, because a migration may be slow.
-        let session = Session {
-            settings: Vec::new(),
-            ..options.session()
-        };
-        let mut connection = options.connector.connect(session).await?;
+    Box::pin(apply(&MIGRATIONS, options, shards, lock_wait, report))
+}
+
+async fn apply(
+    migrations: &Migrator,
+    options: &PostgresOptions,
+    shards: Option<u32>,
+    lock_wait: Duration,
+    report: &mut dyn FnMut(&str),
+) -> Result<MigrationOutcome, OpenError> {
+    // An attempt that fails may have applied some of the migrations.
+    let first_version = OnceCell::new();
+    let attempt = async |mut connection: PgConnection| {
         check_encoding(&mut connection).await?;
 
         // A concurrent run waits here, so that it does not count as a running process.
         connection.lock().await.map_err(migration_error)?;
-        let from = database_version(&mut connection).await?;
-        if from > 0 && has_breaking_migration(migrations, from) {
+        let version = database_version(&mut connection).await?;
+        let from = *first_version.get_or_init(|| version);
+        if version > 0 && has_breaking_migration(migrations, version) {
             run_alone(migrations, &mut connection).await?;
         } else {
             run(migrations, &mut connection).await?;
@@ -109,7 +125,8 @@ fn apply<'a>(
                 shards: found,
             }),
         }
-    })
+    };
+    retry_while_locked(options, lock_wait, report, attempt).await
 }
 
 async fn run(migrations: &Migrator, connection: &mut PgConnection) -> StoreResult<()> {

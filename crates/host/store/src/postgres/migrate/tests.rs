@@ -1,4 +1,5 @@
-//! An incompatible migration runs only while no other process uses the database.
+//! An incompatible migration runs only while no other process uses the database, and no migration
+//! keeps others waiting behind a lock that it does not have.
 
 use std::collections::BTreeSet;
 
@@ -16,10 +17,20 @@ fn options(url: &str) -> PostgresOptions {
 
 /// Runs the `migrate` of a later release that has an incompatible migration.
 async fn upgrade(url: &str) -> String {
-    let breaking = (program_version() + 1, "breaking", "DROP TABLE runs");
+    upgrade_with(url, "DROP TABLE runs", AN_HOUR, &mut |_| {}).await
+}
+
+async fn upgrade_with(
+    url: &str,
+    sql: &'static str,
+    lock_wait: Duration,
+    report: &mut dyn FnMut(&str),
+) -> String {
+    let breaking = (program_version() + 1, "breaking", sql);
     let later = schema::migrator([schema::POSTGRES, &[breaking]].concat().leak());
     // This program is locked out afterwards, so even a successful run ends with an error.
-    let error = apply(&later, &options(url), None).await.unwrap_err();
+    let result = apply(&later, &options(url), None, lock_wait, report).await;
+    let error = result.unwrap_err();
     error.to_string()
 }
 
@@ -162,4 +173,92 @@ async fn concurrent_runs_succeed_and_lock_out_a_process_that_they_could_not_see(
     tokio::join!(assert_migrates(&url), assert_migrates(&url));
     let error = cut_off.host_property("did").await.unwrap_err().to_string();
     assert!(error.contains("run a newer release"), "{error}");
+}
+
+/// Waits until `condition` is true.
+async fn until(observer: &mut PgConnection, condition: &str) {
+    let sql = format!("SELECT WHERE {condition}");
+    testkit::eventually!({
+        let row = observer.fetch_optional(AssertSqlSafe(sql.clone())).await;
+        row.unwrap().is_some()
+    });
+}
+
+const IS_QUEUED: &str = "EXISTS (SELECT FROM pg_locks WHERE NOT granted)";
+const HAS_LEFT: &str =
+    "NOT EXISTS (SELECT FROM pg_stat_activity WHERE application_name LIKE 'holdfast%')";
+
+#[tokio::test]
+#[ignore = "needs Postgres"]
+async fn behind_pg_dump_it_names_the_dump_lets_hosts_start_and_follows_when_the_dump_ends() {
+    let server = start_server().await;
+    let url = server.url();
+    // More than a pipe holds.
+    server.run_sql("INSERT INTO host_properties (name, value) VALUES ('a', repeat('a', 2000000))");
+    let mut dump = server.start_dump();
+    let mut observer = connect_as(&server, "psql").await;
+    let has_locks = "EXISTS (SELECT FROM pg_locks JOIN pg_stat_activity USING (pid)
+        WHERE application_name = 'pg_dump' AND relation = '_sqlx_migrations'::regclass)";
+    until(&mut observer, has_locks).await;
+
+    let compatible = "ALTER TABLE _sqlx_migrations ADD extra int;
+        INSERT INTO schema_compatibility VALUES (9999, 1)";
+    for sql in [compatible, "DROP TABLE runs"] {
+        let refusal = upgrade_with(&url, sql, Duration::ZERO, &mut |_| {}).await;
+        assert!(refusal.contains("(pg_dump) still holds"), "{refusal}");
+    }
+
+    // Interrupted while it waits.
+    tokio::select! {
+        ended = upgrade(&url) => panic!("{ended}"),
+        () = until(&mut observer, IS_QUEUED) => {}
+    }
+    until(&mut observer, HAS_LEFT).await;
+
+    let mut holders = Vec::new();
+    let mut report = |holder: &str| holders.push(holder.to_owned());
+    let meanwhile = async {
+        until(&mut observer, IS_QUEUED).await;
+        start_command(&url).await.close().await;
+        let mut output = dump.stdout.take().unwrap();
+        let copy = move || std::io::copy(&mut output, &mut std::io::sink());
+        tokio::task::spawn_blocking(copy).await.unwrap().unwrap();
+    };
+    let upgraded = upgrade_with(&url, "DROP TABLE runs", AN_HOUR, &mut report);
+    let (locked_out, ()) = tokio::join!(upgraded, meanwhile);
+    assert!(locked_out.contains("run a newer release"), "{locked_out}");
+    assert!(holders[0].ends_with("(pg_dump)"), "{holders:?}");
+    assert!(dump.wait().unwrap().success());
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres"]
+async fn a_slow_one_blocks_starts_until_it_is_interrupted_and_then_leaves_nothing() {
+    let server = start_server().await;
+    let url = server.url();
+    let mut observer = connect_as(&server, "psql").await;
+    let slow = "DROP TABLE runs; SELECT pg_sleep(3600)";
+    let mut report = |holder: &str| panic!("{holder}");
+
+    let blocked_start = async {
+        let is_sleeping = "EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep')";
+        until(&mut observer, is_sleeping).await;
+        let impatient = PostgresOptions::new(&url, 4, Duration::from_secs(5)).unwrap();
+        Store::open_postgres(&impatient).await.err().unwrap()
+    };
+    tokio::select! {
+        ended = upgrade_with(&url, slow, AN_HOUR, &mut report) => panic!("{ended}"),
+        error = blocked_start => assert!(error.to_string().contains("for a lock"), "{error}"),
+    }
+
+    until(&mut observer, HAS_LEFT).await;
+    server.run_sql("SELECT FROM runs");
+    start_command(&url).await;
+}
+
+#[test]
+fn no_migration_changes_the_lock_timeout() {
+    for (version, _, sql) in schema::POSTGRES {
+        assert!(!sql.contains("lock_timeout"), "migration {version}");
+    }
 }

@@ -62,13 +62,8 @@ async fn write_group(
         spaces: &column(batches, |batch| batch.space),
         lock_policy,
     };
-    // A batch that only deletes records and frees their bodies may use the disk space that is
-    // reserved for deletions.
-    let only_deletes = |batch: &Batch| {
-        let is_paired = batch.inserts.len() <= batch.drop_bodies.len();
-        is_paired && !batch.inserts.is_empty() && batch.inserts.iter().all(|row| row.deleted)
-    };
-    let growing = batches.iter().filter(|entry| !only_deletes(&entry.batch));
+    // Deletions may use the disk's reserve.
+    let growing = batches.iter().filter(|entry| !entry.batch.only_deletes());
     match growing.map(|entry| entry.batch.bytes()).sum() {
         0 => {}
         bytes => store.ensure_room(bytes).await?,

@@ -9,6 +9,7 @@ pub(crate) mod compaction;
 pub(crate) mod control;
 pub(crate) mod deferrals;
 pub(crate) mod deletion;
+pub(crate) mod export;
 pub(crate) mod files;
 pub(crate) mod files_model;
 pub(crate) mod hosting_helpers;
@@ -37,7 +38,6 @@ pub(crate) mod scrub;
 pub(crate) mod search;
 pub(crate) mod segments;
 pub(crate) mod shared_space_limit;
-pub(crate) mod snapshot_reader;
 pub(crate) mod space_subscriptions;
 pub(crate) mod spaces;
 pub(crate) mod strip;
@@ -67,6 +67,10 @@ macro_rules! conformance_tests {
         $crate::conformance_tests! { $new_store, #$slow_attribute:
             random::random_batches_match_the_model,
             random::a_cancelled_commit_is_atomic,
+            export::an_export_has_the_versions_of_its_start_in_commit_order,
+            export::an_export_ends_complete_while_devices_write_faster_than_it_reads,
+            export::a_rebuild_or_an_erasure_fails_an_export,
+            export::pruning_fails_an_export,
             files::random_file_operations_match_the_model,
             strip::unreferenced_collections_are_stripped_after_their_retention,
             references_model::random_reference_changes_match_the_model,
@@ -134,6 +138,7 @@ macro_rules! conformance_tests {
             deferrals::a_deferred_record_is_listed_until_it_is_merged,
             deletion::an_unhosted_space_is_deleted_and_others_are_not,
             deletion::a_large_space_is_deleted_and_its_progress_is_recorded,
+            export::an_export_waits_for_the_body_of_an_edit_that_began_with_stubs,
             files::a_file_is_stored_while_a_version_references_it,
             files::files_are_embargoed_until_they_are_released,
             files::a_multipart_upload_is_resumable,

@@ -31,7 +31,7 @@ fn system_version(number: u64) -> VersionRow {
 
 /// Sets up a carry space that holds versions of all kinds and was the target of a pass that has
 /// since been removed.
-async fn strippable_carry_space(store: &Store, retain_until: u64) -> (Lease, Model) {
+pub(super) async fn strippable_carry_space(store: &Store, retain_until: u64) -> (Lease, Model) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
     add_pass(store, &lease, 2, &pass_target(1)).await;

@@ -11,6 +11,7 @@ mod failover;
 mod failures;
 mod fencing;
 mod file_cuts;
+mod locks;
 mod mailbox_cuts;
 mod plans;
 mod processes;

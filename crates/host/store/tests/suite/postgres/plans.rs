@@ -941,3 +941,35 @@ async fn a_page_of_a_recovery_reads_only_its_own_rows() {
         AND (SELECT count(*) FROM flush_queue WHERE in_bucket) = 2980";
     assert!(session.is_true(counts).await);
 }
+
+#[tokio::test]
+#[ignore = "needs Postgres"]
+async fn an_export_reads_each_row_a_few_times_with_plans_made_for_empty_tables() {
+    const STORED: u64 = 5_000;
+    let server = Server::with_settings(&["autovacuum=off"]);
+    let options = PostgresOptions::new(&server.url(), 1, AN_HOUR).unwrap();
+    migrate(&options, Some(1)).await.unwrap();
+    let store = open_store(&options).await;
+    let mut session = SqlSession::connect(&server).await;
+
+    for (number, count) in [(1, 1), (2, STORED)] {
+        let (space, lease) = host_space(&store, number).await;
+        let rows: Vec<_> = (0..count).map(version).collect();
+        commit(&store, &lease, space, insert_batch(rows.clone())).await;
+        let export = store::SpaceExport::start(&store, &space).await.unwrap();
+        let edit = |(row, number): (&rows::VersionRow, u64)| rows::VersionRow {
+            key: row.key.clone(),
+            ..version(number)
+        };
+        let mut edits = insert_batch(rows.iter().zip(count..).map(edit).collect());
+        edits.drop_bodies = rows.iter().map(|row| row.id).collect();
+        commit(&store, &lease, space, edits).await;
+        let exported = futures::StreamExt::count(export.versions()).await;
+        assert_eq!(exported as u64, 2 * count);
+    }
+
+    flush_statistics(&store, &mut session).await;
+    let read = sqlx::query_scalar("SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes");
+    let read: i64 = read.fetch_one(&mut session.0).await.unwrap();
+    assert!(read < 50 * STORED as i64, "{read} index entries");
+}

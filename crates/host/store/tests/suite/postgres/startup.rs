@@ -4,7 +4,7 @@ use std::assert_matches;
 
 use minca_sync::shallow::Depth;
 use store::postgres::{MigrationOutcome, OpenError, PostgresOptions, migrate};
-use store::{PostgresReader, Store, StoreError};
+use store::{Store, StoreError};
 
 use super::{Fixture, SqlSession, open_store, options, setup};
 use crate::conformance::model::{Model, commit, insert_batch, version};
@@ -318,18 +318,6 @@ async fn an_unreachable_server_is_a_transient_error_that_hides_the_url() {
     for secret in ["somebody", "secret", "nonexistent"] {
         assert!(!output.contains(secret), "{output}");
     }
-}
-
-#[tokio::test]
-#[ignore = "needs Postgres"]
-async fn a_reader_streams_a_consistent_snapshot() {
-    let Fixture { store, server } = setup().await;
-    crate::conformance::snapshot_reader::a_reader_streams_a_consistent_snapshot(
-        &store,
-        async || PostgresReader::open(&options(&server)).await.unwrap(),
-    )
-    .await;
-    store.close().await;
 }
 
 #[tokio::test]

@@ -191,12 +191,15 @@ async fn a_rebuild_that_loses_a_version_is_damage_and_keeps_what_depends_on_it()
     assert_eq!(remaining, ["lost-versions/devices", "quarantined/devices"]);
     eventually_eq!((world.scrubs("damaged"), world.scrubs("repaired")), (1, 0));
 
-    let mut reader = store::SqliteReader::open(&world.root().join("db"))
+    let reader = store::Store::observe_sqlite(&world.root().join("db")).await;
+    let space = world.space.id();
+    let export = store::SpaceExport::start(&reader.unwrap(), &space).await;
+    let export = export.unwrap();
+    let mut exported: Vec<_> = futures::TryStreamExt::try_collect(export.versions())
         .await
         .unwrap();
-    let space = world.space.id();
-    let exported = store::SpaceReader::quarantined_versions(&mut reader, &space);
-    let exported: Vec<_> = futures::TryStreamExt::try_collect(exported).await.unwrap();
+    // The quarantined versions follow the space's own.
+    exported.drain(..export.row().versions as usize);
     assert_eq!(
         exported
             .iter()

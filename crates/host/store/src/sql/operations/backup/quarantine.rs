@@ -95,7 +95,7 @@ pub(crate) const DELETE_COPIES: &str = "UPDATE spaces
     SET deleting_since = clock_timestamp(), is_deletion_confirmed = true
     WHERE quarantine_of = $1 AND deleting_since IS NULL";
 
-const NEXT_COPY: &str = "SELECT space FROM spaces
+pub(crate) const NEXT_COPY: &str = "SELECT space FROM spaces
     WHERE quarantine_of = $1 AND deleting_since IS NULL AND space > $2 ORDER BY space LIMIT 1";
 
 /// Selects true if a quarantined copy of the space `$1` had more versions than the rebuilt space
@@ -139,17 +139,6 @@ const VERSIONS: Sql = Sql::PerDatabase {
     postgres: select_versions!("v.space = $1 AND v.no = ANY ($2)"),
     sqlite: select_versions!("+v.space = $1 AND v.no IN (SELECT value FROM json_each($2))"),
 };
-
-/// Selects the versions that a quarantined copy of the space `$1` has and the space itself lacks.
-/// An export of the space reads them.
-pub(crate) const UNRESTORED: &str =
-    "SELECT q.id, c.name, q.key, q.envelope, n.bytes, q.body, q.body_bytes
-    FROM spaces s INNER JOIN spaces former ON former.quarantine_of = s.id
-    INNER JOIN versions q ON q.space = former.space
-    LEFT JOIN collections c ON c.space = q.space AND c.collection = q.collection
-    LEFT JOIN notes n ON n.space = q.space AND n.note = q.note
-    WHERE s.id = $1 AND former.deleting_since IS NULL
-        AND (SELECT true FROM versions v WHERE v.space = s.space AND same_id(v.id, q.id)) IS NULL";
 
 const SEGMENT: &str = "SELECT g.writer, g.counter, g.name, g.bytes, g.versions
     FROM spaces q INNER JOIN segments g ON g.space = q.space AND g.writer = $2 AND g.counter = $3

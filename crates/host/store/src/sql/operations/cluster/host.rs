@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use store_macros::operation;
 
-use crate::error::{StoreError, StoreResult};
+use crate::error::StoreResult;
 use crate::middleware::Middleware;
 use crate::model::{IntegrityCheck, LeaderLease, ServerIdentity};
 use crate::sql::Store;
@@ -13,9 +13,6 @@ use crate::sql::dialect::Sql;
 use crate::sql::row::{self, Row};
 
 const PROBE_BYTES: u64 = 128 << 10;
-
-const DISK_FULL: &str = "the data folder's disk is full, except for a reserve for reads and deletions; \
-    free space, delete a space, or grow the volume";
 
 /// Inserts a property unless it exists, and returns the stored value. The no-op update makes
 /// `RETURNING` yield an existing row.
@@ -165,10 +162,7 @@ impl Store {
 
     /// Fails unless the disk has room for `bytes` of new data.
     pub(in crate::sql) async fn ensure_room(&self, bytes: u64) -> StoreResult<()> {
-        let has_room = self.backend.has_room(bytes).await;
-        has_room
-            .then_some(())
-            .ok_or_else(|| StoreError::Unavailable(DISK_FULL.to_owned()))
+        self.backend.ensure_room(bytes).await
     }
 
     /// On SQLite, erases deleted contents from the database's files and returns the freed pages to

@@ -198,7 +198,7 @@ impl Store {
     ) -> StoreResult<()> {
         // Each deleted row can add several pages to the WAL, so delete fewer rows per transaction
         // if the disk is nearly full.
-        let has_room = self.backend.has_room(ROWS_PER_DELETE * 4_096).await;
+        let has_room = self.ensure_room(ROWS_PER_DELETE * 4_096).await.is_ok();
         let limit = ROWS_PER_DELETE / if has_room { 1 } else { 100 };
         let Some((mut tx, number)) = self.begin_deletion_step(lease, space).await? else {
             cursor.table = SPACE_TABLES.len();

@@ -266,12 +266,15 @@ impl Store {
         space: &ContentId,
     ) -> StoreResult<Option<PendingDeletion>> {
         let (mut tx, number) = self.begin_for_space(lease, space).await?;
-        if tx.execute(CLEAR_FALSE_MARK, &[&number]).await? > 0 {
-            tracing::error!("a damaged row marked a space for deletion; keeping the space");
+        let was_false = tx.execute(CLEAR_FALSE_MARK, &[&number]).await? > 0;
+        if was_false {
             hosting_state::recompute_locked(&mut tx, &[*space]).await?;
         }
         let is_copy: Option<bool> = tx.fetch_optional(DELETION, &[&number]).await?;
         tx.commit().await?;
+        if was_false {
+            tracing::error!("a damaged row marked a space for deletion; keeping the space");
+        }
         Ok(match is_copy {
             Some(true) => Some(PendingDeletion::QuarantinedCopy),
             Some(false) => Some(PendingDeletion::Space),
