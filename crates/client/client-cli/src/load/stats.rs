@@ -13,8 +13,8 @@ const MAX_ERRORS: usize = 32;
 
 #[derive(Debug, Default)]
 pub struct Stats {
-    live: WriteStats,
-    bulk: WriteStats,
+    pub live: WriteStats,
+    pub bulk: WriteStats,
     connections: ConnectionStats,
     disconnected: u64,
 }
@@ -54,7 +54,7 @@ impl Stats {
     }
 
     /// Ends the current one-second interval, `at` seconds after the start.
-    pub(super) fn second(&mut self, at: u64) -> IntervalReport {
+    pub fn second(&mut self, at: u64) -> IntervalReport {
         let [live, bulk] = [&mut self.live, &mut self.bulk].map(|stats| {
             stats
                 .is_used()

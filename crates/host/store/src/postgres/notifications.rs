@@ -150,7 +150,7 @@ async fn connect(
             .register(listener.acquire().await.map_err(store_error)?)
             .await
     };
-    let session = with_timeout(keepalive(options), listen).await?;
+    let session = with_timeout(keepalive(options), Box::pin(listen)).await?;
     Ok((listener, session))
 }
 

@@ -129,6 +129,7 @@ impl Pool {
 
     /// Starts a thread, which ends with the last sender.
     fn spawn(&self) -> StoreResult<Queue> {
+        #[expect(clippy::disallowed_methods, reason = "a `Queue` bounds its own jobs")]
         let (jobs, queue) = channel::<Job>();
         let owner = self.id();
         let serve = move || {

@@ -7,7 +7,6 @@ use client_cli::load::signing::{PushKind, ScriptPlan};
 use clock::UnixTime;
 use minca_client::Account;
 use minca_client::Space;
-use minca_client::advanced::connection::push_only::batch;
 use minca_client::advanced::identity::randomness::SeededRandomness;
 use minca_record::constitution::Visibility;
 use minca_record::version::Version;

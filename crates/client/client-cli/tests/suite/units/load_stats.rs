@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use client_cli::load::signing::PushKind;
 use client_cli::load::stats::{Stats, WriteStats, percentile};
 use proptest::prelude::*;
 

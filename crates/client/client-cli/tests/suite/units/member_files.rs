@@ -1,7 +1,5 @@
 //! Tests of `src/member/files/mod.rs`.
 
-use std::time::Duration;
-
 use client_cli::internals::describe_failure;
 use minca_client::ClientError;
 use minca_client::error::{ConnectionError, SyncStatus};

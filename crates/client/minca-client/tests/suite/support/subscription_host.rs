@@ -20,7 +20,6 @@ use minca_hosting::constants::DESCRIPTION_PATH;
 use minca_hosting::description::Description;
 use minca_hosting::pass::Pass;
 use minca_hosting::request::Request as SignedRequest;
-use minca_hosting::status::Status;
 use minca_hosting::subscription::{Carry, SubscriptionId};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;

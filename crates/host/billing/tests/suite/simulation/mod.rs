@@ -33,7 +33,6 @@ fn simulate(count: usize) -> BTreeMap<&'static str, u64> {
             *counts.entry(*what).or_default() += 1;
         }
     }
-    println!("{count} life cycles: {counts:?}");
     assert!(failed.is_empty(), "failed seeds: {failed:?}");
     counts
 }

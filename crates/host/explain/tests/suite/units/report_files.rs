@@ -1,6 +1,6 @@
 //! Tests of `src/report/files.rs`.
 
-use explain::{FileFacts, PendingFile, PendingReason, SpaceFiles};
+use explain::{FileFacts, PendingReason, SpaceFiles};
 use minca_record::files::FileId;
 use minca_record::files::FileRef;
 use rows::PendingFile;

@@ -9,7 +9,6 @@ use anyhow::{Result, bail, ensure};
 use bucket::remote::Lifecycle;
 use server::config::Config;
 use server::storage::bucket::CommandBucket;
-use server::storage::database::Database;
 use server::storage::ownership::{self, OpenMode, Ownership};
 use server::storage::{StorageError, data_folder, host_key};
 use store::{BucketHealth, Doubt, Store};
