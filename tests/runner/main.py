@@ -30,8 +30,9 @@ ENVIRONMENT = programs.environment(PROGRAMS)
 if "HOLDFAST_EXHAUSTIVE_TESTS" in ENVIRONMENT:
     ENVIRONMENT.setdefault("NEXTEST_PROFILE", "slow")
 
-# `cargo test` leaves out the end-to-end tests. `--lib` would also compile the libraries that have no unit tests again.
-TARGETS = ["--locked", "--tests", "--test=end_to_end"]
+# Only the pattern selects the end-to-end tests, and Cargo ignores it beside `--tests`.
+# `--lib` would compile each library again as a test, also those that have none.
+SUITES, FAST_TIER_TARGETS = "--test=*", "--tests"
 
 USAGE = """\
 ./test [-p CRATE]...                        the fast tier
@@ -121,7 +122,10 @@ def metadata():
 def members():
     """Compiles the tests, and returns those of each group. Exits if a test belongs to no group."""
     require(["cargo-nextest"], ["core"])
-    listing = cargo_json("nextest", "list", *TARGETS, "--run-ignored=all", "--message-format=json")
+    listing = {"rust-suites": {}}
+    for targets in (FAST_TIER_TARGETS, SUITES):
+        options = ["--locked", targets, "--run-ignored=all", "--message-format=json"]
+        listing["rust-suites"] |= cargo_json("nextest", "list", *options)["rust-suites"]
     tests = membership.grouped_tests(listing, metadata(), partial(subprocess.check_output, text=True))
     assigned, errors = membership.assign(tests, GROUPS)
     # The pattern leaves out editors' temporary files.
@@ -180,8 +184,10 @@ def run_tests(tests, environment, arguments, wrapper):
         names = [test.name for test in shared if test.binary == binary]
         command = ["cargo", "test", "--locked", "-p", package, *selection, "--", "--ignored", "--exact"]
         results.append(succeeds([*wrapper, *command, *names], environment))
-    if filters := [f"-Ebinary_id(={test.binary}) & test(={test.name})" for test in tests if test not in shared]:
-        results.append(nextest([*TARGETS, "--run-ignored=all", *filters], environment, arguments, wrapper))
+    for targets, is_suite in [(FAST_TIER_TARGETS, False), (SUITES, True)]:
+        separate = [test for test in tests if test not in shared and ("::" in test.binary) == is_suite]
+        if filters := [f"-Ebinary_id(={test.binary}) & test(={test.name})" for test in separate]:
+            results.append(nextest(["--locked", targets, "--run-ignored=all", *filters], environment, arguments, wrapper))
     return all(results)
 
 
