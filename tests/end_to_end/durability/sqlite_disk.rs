@@ -250,7 +250,8 @@ async fn a_host_whose_file_is_locked_or_moved_says_why_and_resumes() {
     let database = Database::open(&data);
     database.execute("BEGIN IMMEDIATE").await;
     let holder = format!("The lock belongs to process {} (", std::process::id());
-    eventually!(host.logged().contains(&holder));
+    let log = || std::fs::read_to_string(folder.path().join(LOG)).unwrap();
+    eventually!(log().contains(&holder));
     drop(database);
     responds(200, "").await;
 
