@@ -96,7 +96,8 @@ class Impact:
         modules: dict[str, list[str]] = {}
         for prefix in sorted(self.tests):
             crate, _, module = prefix.partition("::")
-            modules.setdefault(crate, []).append(module)
+            if crate != END_TO_END:
+                modules.setdefault(crate, []).append(module)
         selections += [["-p", name, "--test=suite", "--", *modules[name]] for name in modules]
         return [selection for selection in selections if selection]
 
@@ -106,7 +107,7 @@ class Impact:
         elif self.crates:
             yield f"Crates to test: {' '.join(sorted(self.crates))}"
             if self.tests:
-                yield f"Other tests that start the host: {' '.join(sorted(self.tests))}"
+                yield f"Other tests that start a changed program: {' '.join(sorted(self.tests))}"
 
 
 class Workspace:
@@ -155,6 +156,8 @@ class Workspace:
             if any(matches(path, patterns) for path in changed):
                 impact.crates.add(name)
 
+        for name in rebuilt:
+            impact.tests.update(self.config["started-by"].get(name, []))
         for file, text in self.sources.items() if "holdfast" in rebuilt else []:
             if HOST_PROCESS.search(text) and (prefix := self._test_prefix(file)):
                 if (crate := self._owner(file)) and crate.name not in impact.crates:

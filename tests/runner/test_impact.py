@@ -26,6 +26,7 @@ CRATES = [
 CONFIG = {
     "whole-gate": ["Cargo.lock"],
     "reads-sources": {"testkit": ["crates/store/src/"]},
+    "started-by": {"worker": ["end_to_end::sync::"]},
     "groups": {
         "lint": {"paths": ["*.md"]},
         "core": {"paths": ["helm/"], "tests": ["end_to_end::sync::smoke::"]},
@@ -61,6 +62,11 @@ class Selection(unittest.TestCase):
         for name, is_included in [("host::syncs", True), ("guide::works", False)]:
             test = Test("client::suite", name, f"client::{name}")
             self.assertEqual(change.includes(test), is_included)
+
+    def test_a_program_selects_the_end_to_end_tests_that_start_it(self):
+        change = impact("crates/engine/src/lib.rs")
+        self.assertTrue(change.includes(Test("holdfast::end_to_end", "a", "end_to_end::sync::a")))
+        self.assertEqual(change.cargo_selections(), [["-p", "engine", "-p", "worker"]])
 
     def test_a_test_selects_no_dependant(self):
         self.assertEqual(impact("crates/store/tests/suite/sql.rs").crates, {"store"})
