@@ -302,7 +302,7 @@ impl Applier<'_, '_> {
         )?);
         if replaces.is_none_or(Entry::is_link) {
             let inheritance = self.modes.inheritance(&mut self.cursor, &entry.path);
-            inheritance.apply(&file, mode)?;
+            inheritance.apply(&file, mode);
         }
         if let Some(blob) = entry.blob.filter(|&blob| blob != BlobId::EMPTY) {
             blobs.write_blob(blob, &mut file)?;

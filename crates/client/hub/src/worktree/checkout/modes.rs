@@ -232,12 +232,13 @@ impl Modes {
                 file.set_permissions(Permissions::from_mode(owners | replaced & 0o077))?;
             }
             Toggle::Lift(None) => {
-                // Only setting the umask reads it.
-                let mask = umask(Mode::RWXG | Mode::RWXO);
-                umask(mask);
                 let full = with_executable(0o666, is_executable) | owners & 0o7000;
-                fchmod(&file, Mode::from_raw_mode(full as _) - mask)?;
-                self.inheritance(cursor, &entry.path).apply(&file, full)?;
+                if !self.inheritance(cursor, &entry.path).apply(&file, full) {
+                    // Only setting the umask reads it.
+                    let mask = umask(Mode::RWXG | Mode::RWXO);
+                    umask(mask);
+                    fchmod(&file, Mode::from_raw_mode(full as _) - mask)?;
+                }
             }
         }
         entry.stat.mode = Stat::of(&file.metadata()?).mode;

@@ -34,20 +34,43 @@ impl Inheritance {
         self.acl.is_none() && self.group.is_none()
     }
 
-    /// Gives the staged `file` what creating it in the directory with `mode` would have given it.
-    pub(super) fn apply(&self, file: &File, mode: u32) -> io::Result<()> {
+    /// Gives `file` the group and the ACL that creating it in the directory with `mode` would have
+    /// given it. Returns whether it has set an ACL, which also sets the file's mode.
+    pub(super) fn apply(&self, file: &File, mode: u32) -> bool {
         // Only a member of the group may do this. The file otherwise keeps the user's own group.
         if self.group.is_some() {
             fchown(file, None, self.group).ok();
         }
-        if let Some(acl) = &self.acl
-            && fsetxattr(file, ACCESS_ACL, acl, XattrFlags::empty()).is_ok()
-        {
-            let allowed = file.metadata()?.mode() & mode;
-            file.set_permissions(Permissions::from_mode(allowed))?;
-        }
-        Ok(())
+        self.acl.as_ref().is_some_and(|acl| {
+            fsetxattr(file, ACCESS_ACL, &limit_acl(acl, mode), XattrFlags::empty()).is_ok()
+        })
     }
+}
+
+/// Returns `acl` without the permissions that `mode` lacks. A `chmod` afterwards would do the same,
+/// but a kill could come between the two.
+fn limit_acl(acl: &[u8], mode: u32) -> Vec<u8> {
+    const OWNER: u8 = 0x01;
+    const GROUP: u8 = 0x04;
+    const MASK: u8 = 0x10;
+    const OTHERS: u8 = 0x20;
+
+    // A version of four bytes precedes the entries. Each has a tag, permissions and an id, in two,
+    // two and four little-endian bytes.
+    let mut acl = acl.to_vec();
+    let (entries, _) = acl.get_mut(4..).unwrap_or_default().as_chunks_mut::<8>();
+    let has_mask = entries.iter().any(|entry| entry[0] == MASK);
+    for [tag, _, permissions, ..] in entries {
+        let allowed = match *tag {
+            OWNER => mode >> 6,
+            MASK => mode >> 3,
+            GROUP if !has_mask => mode >> 3,
+            OTHERS => mode,
+            _ => continue,
+        };
+        *permissions &= (allowed & 0o7) as u8;
+    }
+    acl
 }
 
 /// Makes the new staging `directory` pass nothing on, because its files go to other directories.

@@ -108,8 +108,9 @@ impl Excludes {
         }
 
         // A repository's own value only adds rules.
-        let [user, own] = self.files(name, directory).map(read_git_file);
-        let (mut text, own) = (user?, own?);
+        let [users_file, own_file] = self.files(name, directory);
+        let mut text = read_git_file(users_file)?;
+        let own = read_git_file(own_file)?;
         if text.is_empty() {
             return Ok(own + "\n");
         }

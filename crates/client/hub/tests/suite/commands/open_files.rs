@@ -301,10 +301,8 @@ fn a_marker_that_fits_several_documents_delays_the_open_one_or_else_all() {
     for open in [&documents[..0], &documents[1..], &documents] {
         let (a, b) = Directory::pair(&documents);
         b.write("~$port.docx", "editor");
-        let _readers = Vec::from_iter(
-            open.iter()
-                .map(|path| File::open(b.root.join(path)).unwrap()),
-        );
+        let read = |path: &&str| File::open(b.root.join(path)).unwrap();
+        let _readers: Vec<File> = open.iter().map(read).collect();
         a.shell("echo new | tee *.docx && hub sync");
         b.error(&["sync"]);
         let delayed = if open.is_empty() { &documents } else { open };
