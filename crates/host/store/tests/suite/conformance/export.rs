@@ -22,8 +22,8 @@ pub(crate) async fn export(store: &Store, space: &ContentId) -> Vec<StoredVersio
 }
 
 pub(crate) async fn an_export_has_the_versions_of_its_start_in_commit_order(store: &Store) {
-    // Together, more versions than one statement lists.
-    const PART: u64 = 17_000;
+    // Together, more versions than two statements list.
+    const PART: u64 = 1_700;
 
     let (other, other_lease) = host_space(store, 2).await;
     let (space_id, lease) = host_space(store, 1).await;

@@ -25,8 +25,9 @@ use crate::sql::row::{FromRow, Row};
 use crate::version_codec::decode_version;
 
 /// The version numbers that one statement lists. SQLite has no index on a space's numbers, so each
-/// page reads all of the space's index entries, and pages must be few.
-const PAGE_NUMBERS: usize = 50_000;
+/// page reads all of the space's index entries. To keep pages few, each is four times the last.
+const FIRST_PAGE_NUMBERS: usize = 1_000;
+const MAX_PAGE_NUMBERS: usize = 100_000;
 
 /// The most versions and bytes that one statement reads. It always reads one version.
 const BATCH_VERSIONS: usize = 1_000;
@@ -202,6 +203,7 @@ impl SpaceExport {
             export: self,
             source: self.fingerprint.number,
             listed: Some(0),
+            page_numbers: FIRST_PAGE_NUMBERS,
             unread: VecDeque::new(),
             edits: Edits::default(),
         };
@@ -261,6 +263,7 @@ struct Cursor<'a> {
     source: i64,
     /// The last number that was listed. `None` once `source` has no more.
     listed: Option<i64>,
+    page_numbers: usize,
     /// The ascending numbers of the versions to return next.
     unread: VecDeque<i64>,
     edits: Edits,
@@ -308,17 +311,19 @@ impl Cursor<'_> {
     /// Adds the next page of the source's numbers to `unread`.
     async fn list(&mut self, after: i64) -> StoreResult<()> {
         let SpaceExport { store, newest, .. } = self.export;
+        let limit = self.page_numbers;
+        self.page_numbers = (4 * limit).min(MAX_PAGE_NUMBERS);
         let page: Vec<(i64, bool)> = if self.is_in_copy() {
             let space = self.export.fingerprint.number;
-            let params: Params = &[&self.source, &after, &PAGE_NUMBERS, &space, newest];
+            let params: Params = &[&self.source, &after, &limit, &space, newest];
             read(store, QUARANTINED, params).await?
         } else {
-            let params: Params = &[&self.source, &after, newest, &PAGE_NUMBERS];
+            let params: Params = &[&self.source, &after, newest, &limit];
             let numbers: Vec<i64> = read(store, NUMBERS, params).await?;
             numbers.into_iter().map(|number| (number, false)).collect()
         };
 
-        let last = page.last().filter(|_| page.len() == PAGE_NUMBERS);
+        let last = page.last().filter(|_| page.len() == limit);
         self.listed = last.map(|(number, _)| *number);
         let wanted = page.into_iter().filter(|(_, is_exported)| !is_exported);
         self.unread.extend(wanted.map(|(number, _)| number));
