@@ -12,7 +12,7 @@ use rusqlite::types::FromSql;
 use rusqlite::{Connection, OpenFlags};
 
 use super::disk::DiskState;
-use super::files::DatabaseFiles;
+use super::files::{DatabaseFiles, companion};
 use super::migrate::migrate;
 use super::pool::Pool;
 use super::{BUSY_TIMEOUT, SqliteBackend};
@@ -66,6 +66,12 @@ pub enum OpenError {
     /// The folder is already open, in this process or another.
     #[error("the data folder is already in use; stop the other process or choose another folder")]
     InUse,
+    /// The WAL has commits, but the database is missing. A new database would delete that WAL.
+    #[error(
+        "holdfast.sqlite is missing, but holdfast.sqlite-wal has its latest writes; put \
+         holdfast.sqlite back, or move holdfast.sqlite-wal away too if the database is lost"
+    )]
+    MissingFile,
     /// SQLite did not apply a setting that durability depends on.
     #[error("the SQLite setting {setting} must be {expected}, but is {found}")]
     Setting {
@@ -115,6 +121,12 @@ impl Store {
 impl SqliteBackend {
     pub(super) async fn open(folder: &Path) -> Result<SqliteBackend, OpenError> {
         let lock = lock_folder(folder)?;
+        let files = Arc::new(DatabaseFiles::new(folder));
+        let wal = companion(&files.database, "-wal").metadata();
+        if wal.is_ok_and(|wal| wal.len() > 0) && matches!(files.database.try_exists(), Ok(false)) {
+            return Err(OpenError::MissingFile);
+        }
+
         // Create the database file here with restricted permissions. SQLite would create it
         // world-readable, and the root of a volume is often world-readable too. An error is
         // ignored, because connecting reports any problem that matters.
@@ -122,9 +134,8 @@ impl SqliteBackend {
             .write(true)
             .create_new(true)
             .mode(0o640)
-            .open(folder.join(DATABASE_FILE));
+            .open(&files.database);
 
-        let files = Arc::new(DatabaseFiles::new(folder));
         let pool = |size, settings: &'static [Setting], foreign_keys| {
             let files = Arc::clone(&files);
             Pool::new(size, move || {

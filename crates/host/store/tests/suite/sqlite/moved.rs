@@ -1,9 +1,10 @@
 //! A store whose files are moved, replaced or deleted while it is open.
 
+use std::assert_matches;
 use std::fs;
 
 use futures::future::join_all;
-use store::DATABASE_FILE;
+use store::{DATABASE_FILE, OpenError, Store};
 
 use super::{Fixture, open, setup};
 use crate::conformance::export::export;
@@ -82,6 +83,9 @@ async fn the_wal_of_a_deleted_file_is_kept_for_its_copy() {
         store.reclaim_disk().await.unwrap_err();
     }
     store.close().await;
+    let refusal = Store::open_sqlite(folder.path()).await.err();
+    assert_matches!(refusal, Some(OpenError::MissingFile));
+    assert!(!file.exists());
 
     fs::write(&file, copy).unwrap();
     let store = open(folder.path()).await;
