@@ -140,7 +140,7 @@ impl Storage {
         self.query(&sql).unwrap_or_else(sqlite) as usize
     }
 
-    fn server(&self) -> &Server {
+    pub(crate) fn server(&self) -> &Server {
         self.postgres
             .as_ref()
             .expect("this scenario needs Postgres")

@@ -35,6 +35,7 @@ mod report;
 mod restore;
 mod scaling;
 mod sockets;
+mod statements;
 mod tenant;
 mod timed_client;
 mod uploads;
@@ -93,6 +94,7 @@ const HEADLINE: &[Scenario] = &[
     scenario!(writes::bulk, Sqlite, Postgres),
     scenario!(quiet::quiet, Sqlite, Postgres),
     scenario!(rates::rates, Sqlite, Postgres),
+    scenario!(statements::statements, Postgres),
     scenario!(reads::live, Sqlite),
     scenario!(reads::download, Sqlite),
     scenario!(cost::cost, Postgres),

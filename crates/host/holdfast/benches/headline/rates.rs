@@ -26,7 +26,7 @@ const WARM_UP_SECONDS: usize = 3;
 const SECONDS: usize = 6;
 
 /// Returns how much each of the `counters` grows per acknowledged write.
-async fn per_write<const COUNT: usize>(
+pub(crate) async fn per_write<const COUNT: usize>(
     load: &str,
     url: &str,
     rate: u32,
@@ -179,6 +179,12 @@ pub(crate) async fn costs(binary: &str) -> Vec<Cost> {
                 name: format!("{}: one of {rate} writes a second, µs", backend.name()),
                 value: host + postgres,
             });
+            if backend == Backend::Postgres {
+                costs.push(Cost {
+                    name: format!("Postgres's part at {rate} a second, µs"),
+                    value: postgres,
+                });
+            }
         }
     }
     costs
