@@ -233,7 +233,7 @@ impl OutageFixture {
     pub(super) async fn write_without_standby(&mut self) {
         self.require_standby(true);
         let is_waiting = "SELECT EXISTS (SELECT FROM pg_stat_activity
-            WHERE wait_event = 'SyncRep' AND query LIKE 'UPDATE shard_writes%')";
+            WHERE wait_event = 'SyncRep' AND query LIKE 'EXECUTE count_write%')";
         let started = Instant::now();
         let step = Duration::from_millis(20);
         while !sqlx::query_scalar::<_, bool>(is_waiting)

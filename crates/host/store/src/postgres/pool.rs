@@ -22,7 +22,7 @@ use super::migrate::check_not_superseded;
 use super::sessions::{ServerId, ServerSession, Sessions};
 use super::settings::check_settings;
 use super::{OpenError, PostgresOptions, RESERVED_CONNECTIONS};
-use super::{sequences, warnings};
+use super::{fence, sequences, warnings};
 use crate::error::{StoreError, StoreResult, unavailable};
 use crate::metrics::PoolMetrics;
 use crate::model::RollbackDetector;
@@ -122,6 +122,8 @@ struct OpenConnection {
     session: Arc<ServerSession>,
     /// The session's value of [`SESSION_TOKEN`].
     token: u64,
+    /// Whether the session has run [`fence::PREPARE`].
+    has_fence: bool,
     created_at: Instant,
 }
 
@@ -147,11 +149,12 @@ impl OpenConnection {
     /// Behind a pooler, this method also checks that the session has this connection's random
     /// token. Every connection gives its prepared statements the same names, so in another client's
     /// session a name could mean a different statement. A pooler keeps a transaction in one
-    /// session, so one check covers the whole transaction.
+    /// session, so one check covers the whole transaction. The check's own name has the token, so
+    /// in another session Postgres fails before it runs `setup`.
     async fn begin(&mut self, setup: &str) -> StoreResult<Vec<Row>> {
         let is_behind_pooler = self.session.is_behind_pooler();
         let check = if is_behind_pooler {
-            format!("SELECT current_setting('{SESSION_TOKEN}', true);")
+            format!("EXECUTE session_{};", self.token)
         } else {
             String::new()
         };
@@ -283,7 +286,13 @@ impl Pool {
         setup: &str,
     ) -> StoreResult<(PooledTransaction<'_>, Vec<Row>)> {
         let mut pooled = self.checkout(Traffic::Write).await?;
-        let rows = pooled.open.begin(setup).await?;
+        let rows = if std::mem::replace(&mut pooled.open.has_fence, true) {
+            pooled.open.begin(setup).await?
+        } else {
+            // Preparing locks tables, which must not delay a new connection for heartbeats.
+            let setup = format!("{} {setup}", *fence::PREPARE);
+            pooled.open.begin(&setup).await?
+        };
         Ok((PooledTransaction { pooled, pool: self }, rows))
     }
 
@@ -440,12 +449,16 @@ impl Pool {
             sequences::advance(&mut connection).await?;
             *self.checked_server.lock() = Some(session.server());
         }
-        let enable = sqlx::raw_sql("SET client_min_messages = warning");
-        connection.execute(enable).await.map_err(store_error)?;
+        let finish = sqlx::raw_sql(AssertSqlSafe(format!(
+            "PREPARE session_{token} AS SELECT current_setting('{SESSION_TOKEN}', true);
+            SET client_min_messages = warning"
+        )));
+        connection.execute(finish).await.map_err(store_error)?;
         Ok(OpenConnection {
             connection,
             session,
             token,
+            has_fence: false,
             created_at: Instant::now(),
         })
     }

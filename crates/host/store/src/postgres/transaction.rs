@@ -104,13 +104,7 @@ impl BackendTransaction for PgTransaction<'_> {
     }
 
     async fn commit_counted(self: Box<Self>, leases: &[Lease]) -> StoreResult<()> {
-        // The update finds the rows through an index and so locks them in shard order. Concurrent
-        // commits therefore cannot deadlock.
-        let increment = format!(
-            "UPDATE shard_writes SET writes = writes + 1 WHERE shard = ANY ({})
-             RETURNING shard, writes",
-            fence::shard_array(leases)?
-        );
+        let increment = fence::count_write(leases)?;
         for (shard, writes) in row::all(self.inner.commit_after(&increment).await?)? {
             self.detector.record_writes(shard, writes);
         }

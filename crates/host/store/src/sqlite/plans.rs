@@ -266,7 +266,9 @@ fn statements() -> Vec<Sql> {
     lists.extend(commit::map_statements(text));
     lists.extend(crate::sql::backup_writes::map_statements(text));
     lists.push(text(&recovery::update_stale_statement(&[])));
-    lists.push(text(&versions::read_statement(&[])));
+    for sql in [versions::PROBE, versions::READ] {
+        lists.push(text(&versions::read_statement(&[], sql)));
+    }
     lists.push(text(&lifecycle::read_policies_statement(&[])));
     // Skip the plain inserts, which read no rows. Their plans do list a search of the tables that
     // refer to the inserted row, but SQLite runs that search only while a foreign key is violated.

@@ -23,7 +23,7 @@ use crate::version_codec::decode_note;
 /// A note's SHA-256, by which notes are deduplicated.
 pub(super) type NoteHash = [u8; 32];
 
-/// One input row of the [`LOOKUP`] statement. It names at most one collection, one account, one
+/// One input row of a [`Lookup`]. It names at most one collection, one account, one
 /// note and one version of a space. These four keys are unrelated to each other. They share a row
 /// so that a batch with one version needs only one row.
 struct Keys<'a> {
@@ -69,25 +69,40 @@ pub(super) struct VersionState {
     pub(super) is_embargoed: bool,
 }
 
-/// For each row of [`Keys`], selects the account, the note, the collection with its last run, and
-/// the version with its collection. Postgres finds a collection by the SHA-256 of its name, because
-/// its index is on that hash. SQLite compares the name itself.
-const LOOKUP: &str = "SELECT requested.position, a.account, n.note,
-        c.collection, c.items, c.sum, c.shallow, r.first, r.items, r.sum, r.shallow,
-        v.no, v.key, v.deleted, CASE WHEN v.body IS NOT NULL THEN v.body_bytes END,
+/// For each row of [`Keys`], selects the account, the note, and the collection with its last run.
+/// Postgres finds a collection by the SHA-256 of its name, because its index is on that hash. SQLite
+/// compares the name itself.
+macro_rules! select_keys {
+    ($more_columns:literal, $more_joins:literal) => {
+        concat!(
+            "SELECT requested.position, a.account, n.note, n.bytes,
+                c.collection, c.items, c.sum, c.shallow, r.first, r.items, r.sum, r.shallow",
+            $more_columns,
+            " FROM $rows
+            LEFT JOIN accounts a ON a.space = requested.space AND a.did = requested.did
+            LEFT JOIN notes n ON n.space = requested.space AND n.sha256 = requested.sha256
+            LEFT JOIN collections c ON c.space = requested.space
+                AND /*postgres*/ sha256(c.name::bytea) = sha256(requested.name::bytea) /*sqlite c.name = requested.name*/
+            LEFT JOIN runs r ON r.space = c.space AND r.collection = c.collection AND r.first = (
+                SELECT l.first FROM runs l WHERE l.space = c.space AND l.collection = c.collection
+                ORDER BY l.first DESC LIMIT 1) ",
+            $more_joins
+        )
+    };
+}
+
+/// New records refer to no stored version. Postgres opens every table of a statement, used or not.
+pub(super) const WITHOUT_VERSIONS: &str = select_keys!("", "");
+
+/// Also selects the version with its collection.
+pub(super) const WITH_VERSIONS: &str = select_keys!(
+    ", v.no, v.key, v.deleted, CASE WHEN v.body IS NOT NULL THEN v.body_bytes END,
         CASE WHEN NOT v.always_shallow THEN v.timestamp END, w.version IS NOT NULL,
-        vc.name, vc.collection, vc.items, vc.sum, vc.shallow, n.bytes
-    FROM $rows
-    LEFT JOIN accounts a ON a.space = requested.space AND a.did = requested.did
-    LEFT JOIN notes n ON n.space = requested.space AND n.sha256 = requested.sha256
-    LEFT JOIN collections c ON c.space = requested.space
-        AND /*postgres*/ sha256(c.name::bytea) = sha256(requested.name::bytea) /*sqlite c.name = requested.name*/
-    LEFT JOIN runs r ON r.space = c.space AND r.collection = c.collection AND r.first = (
-        SELECT l.first FROM runs l WHERE l.space = c.space AND l.collection = c.collection
-        ORDER BY l.first DESC LIMIT 1)
-    LEFT JOIN versions v ON v.space = requested.space AND same_id(v.id, requested.id)
+        vc.name, vc.collection, vc.items, vc.sum, vc.shallow",
+    "LEFT JOIN versions v ON v.space = requested.space AND same_id(v.id, requested.id)
     LEFT JOIN withheld_versions w ON w.space = v.space AND w.version = v.no
-    LEFT JOIN collections vc ON vc.space = v.space AND vc.collection = v.collection";
+    LEFT JOIN collections vc ON vc.space = v.space AND vc.collection = v.collection"
+);
 
 impl<'a> Lookup<'a> {
     /// Adds the collections, accounts, notes and stored versions that a batch refers to. The
@@ -125,7 +140,7 @@ impl<'a> Lookup<'a> {
         }));
     }
 
-    pub(super) fn statement(&self) -> ListStatement<'_> {
+    pub(super) fn statement(&self, sql: &'static str) -> ListStatement<'_> {
         List::of(&self.rows)
             .with_position()
             .with("space", |keys| keys.space)
@@ -133,12 +148,17 @@ impl<'a> Lookup<'a> {
             .with("did", |keys| keys.account.map(|(_, text)| text))
             .with("sha256", |keys| keys.note)
             .with("id", |keys| keys.version)
-            .statement(LOOKUP)
+            .statement(sql)
     }
 
     pub(super) async fn fetch(&self, tx: &mut Transaction<'_>) -> StoreResult<StoredState> {
         let mut stored = StoredState::default();
-        for row in tx.fetch_rows(&self.statement()).await? {
+        let sql = if self.rows.iter().any(|keys| keys.version.is_some()) {
+            WITH_VERSIONS
+        } else {
+            WITHOUT_VERSIONS
+        };
+        for row in tx.fetch_rows(&self.statement(sql)).await? {
             stored.add(row.requested(&self.rows)?, &row)?;
         }
         Ok(stored)
@@ -150,37 +170,39 @@ fn distinct<T: Ord>(keys: impl Iterator<Item = T>) -> impl ExactSizeIterator<Ite
 }
 
 impl StoredState {
-    /// Adds a row of [`LOOKUP`].
+    /// Adds a row of the lookup's result.
     fn add(&mut self, keys: &Keys<'_>, row: &Row) -> StoreResult<()> {
         let space = keys.space;
         if let Some(((did, _), number)) = keys.account.zip(row.get(1)?) {
             self.accounts.insert((space, did), number);
         }
         if let Some((hash, number)) = keys.note.zip(row.get(2)?) {
-            let note = decode_note(row.get(22).unwrap_or_default());
+            let note = decode_note(row.get(3).unwrap_or_default());
             self.notes.insert((space, hash), (number, note));
         }
-        if let Some((name, number)) = keys.collection.zip(row.get(3)?) {
-            let collection = (number, row.sums(4)?);
+        if let Some((name, number)) = keys.collection.zip(row.get(4)?) {
+            let collection = (number, row.sums(5)?);
             self.collections.insert((space, name.into()), collection);
-            if !row.is_null(7)? {
-                let run = StoredRun::decode(row, 7)?;
+            if !row.is_null(8)? {
+                let run = StoredRun::decode(row, 8)?;
                 self.last_runs.insert((space, number), run);
             }
         }
-        if let Some((id, no)) = keys.version.zip(row.get(11)?) {
-            let name = row.collection_name(17)?;
-            let collection = (row.get(18)?, row.sums(19)?);
+        if let Some(id) = keys.version
+            && let Some(no) = row.get(12)?
+        {
+            let name = row.collection_name(18)?;
+            let collection = (row.get(19)?, row.sums(20)?);
             self.collections.insert((space, name.clone()), collection);
-            let timestamp: Option<i64> = row.get(15)?;
+            let timestamp: Option<i64> = row.get(16)?;
             let item = timestamp.map(|timestamp| item(timestamp, id.digest()));
             let state = VersionState {
                 no,
-                key: unpack_key(row.get(12)?),
-                deleted: row.get(13)?,
-                body: row.get(14)?,
+                key: unpack_key(row.get(13)?),
+                deleted: row.get(14)?,
+                body: row.get(15)?,
                 location: item.transpose()?.map(|item| (name, item)),
-                is_embargoed: row.get(16)?,
+                is_embargoed: row.get(17)?,
             };
             self.versions.insert((space, id), state);
         }

@@ -240,7 +240,11 @@ pub(crate) fn map_statements<T>(map: fn(&super::list::ListStatement<'_>) -> T) -
     let writes = plan::Writes::default();
     let mut statements = writes.statements();
     statements.extend(writes.follow_up_statements());
-    statements.extend([lookup.statement(), file_lookup.statement()]);
+    statements.extend([
+        lookup.statement(lookup::WITH_VERSIONS),
+        lookup.statement(lookup::WITHOUT_VERSIONS),
+        file_lookup.statement(),
+    ]);
     statements.extend(runs::queries());
     statements.iter().map(map).collect()
 }

@@ -297,19 +297,33 @@ pub(crate) const CARRY_SPACE_STATES: &str = "SELECT s.id,
 // looks up each row by its whole key. Without that, a query plan that Postgres made while the
 // tables were empty could scan any index that contains the id column.
 
+/// Begins a statement with the table `found`, which has the requested versions and records that exist.
+macro_rules! with_found {
+    ($rest:literal) => {
+        concat!(
+            "WITH keys AS MATERIALIZED (
+                SELECT requested.position, s.space, requested.id, requested.key
+                FROM $rows INNER JOIN spaces s ON s.id = requested.space
+            ), found AS MATERIALIZED (
+                SELECT keys.position, keys.space, v.no AS version, r.key, r.current, r.first FROM keys
+                LEFT JOIN versions v ON v.space = keys.space AND same_id(v.id, keys.id)
+                LEFT JOIN records r ON r.space = keys.space AND r.key = keys.key
+                WHERE v.no IS NOT NULL OR r.current IS NOT NULL
+            ) ",
+            $rest
+        )
+    };
+}
+
+/// Selects a row if [`READ`] could. Postgres opens every partition of a statement's tables, used or
+/// not, and this one has a third as many.
+pub(crate) const PROBE: &str = with_found!("SELECT position FROM found");
+
 /// Selects each requested version, and the current version of each requested record. The last three
 /// columns describe the requested record: whether the selected version is its current version,
 /// whether the selected version has its key, and the id of its first version.
-const READ: &str = "WITH keys AS MATERIALIZED (
-        SELECT requested.position, s.space, requested.id, requested.key
-        FROM $rows INNER JOIN spaces s ON s.id = requested.space
-    ), found AS MATERIALIZED (
-        SELECT keys.position, keys.space, v.no AS version, r.key, r.current, r.first FROM keys
-        LEFT JOIN versions v ON v.space = keys.space AND same_id(v.id, keys.id)
-        LEFT JOIN records r ON r.space = keys.space AND r.key = keys.key
-        WHERE v.no IS NOT NULL OR r.current IS NOT NULL
-    )
-    SELECT found.position, m.id, c.name, m.key, m.seq, m.genesis, a.did,
+pub(crate) const READ: &str = with_found!(
+    "SELECT found.position, m.id, c.name, m.key, m.seq, m.genesis, a.did,
         m.retain, m.deleted, m.deleted OR m.body IS NOT NULL, m.checksum, m.always_shallow,
         coalesce(m.no = found.current, false), coalesce(m.key = found.key, false), first.id
     FROM found
@@ -317,7 +331,8 @@ const READ: &str = "WITH keys AS MATERIALIZED (
         AND m.no /*postgres*/ = ANY (ARRAY[version, current]) /*sqlite IN (version, current)*/
     LEFT JOIN collections c ON c.space = m.space AND c.collection = m.collection
     LEFT JOIN accounts a ON a.space = m.space AND a.account = m.account
-    LEFT JOIN versions first ON first.space = found.space AND first.no = found.first";
+    LEFT JOIN versions first ON first.space = found.space AND first.no = found.first"
+);
 
 /// The positions of the columns of `READ`.
 mod read_column {
@@ -338,13 +353,13 @@ pub(crate) struct RowKeys<'a> {
     key: Option<&'a String>,
 }
 
-pub(crate) fn read_statement<'a>(keys: &'a [RowKeys<'a>]) -> ListStatement<'a> {
+pub(crate) fn read_statement<'a>(keys: &'a [RowKeys<'a>], sql: &'static str) -> ListStatement<'a> {
     List::of(keys)
         .with("position", |keys| keys.query)
         .with("space", |keys| keys.space)
         .with("id", |keys| keys.id)
         .with("key", |keys| keys.key.map(|key| pack_key(key)))
-        .statement(READ)
+        .statement(sql)
 }
 
 /// Selects the bodies of the versions `$2` in the space `$1`. The engine requests only bodies that
@@ -378,6 +393,21 @@ pub(crate) const WAITING_VERSIONS: &str = "WITH ids AS MATERIALIZED (
     WHERE w.version IS NOT NULL";
 
 impl Store {
+    /// Returns the rows of [`READ`].
+    async fn read_rows(&self, keys: &[RowKeys<'_>]) -> StoreResult<Vec<Row>> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        // An edit also asks for its earlier versions, so these are new records or repeated ones.
+        if keys.iter().all(|keys| keys.key.is_some()) {
+            let probe = read_statement(keys, PROBE);
+            if self.backend.fetch_list(&probe).await?.is_empty() {
+                return Ok(Vec::new());
+            }
+        }
+        self.backend.fetch_list(&read_statement(keys, READ)).await
+    }
+
     /// Runs `sql` with the parameters `space` and `ids`. The statement must select an id and a byte
     /// string in each row. Returns the byte strings by id.
     async fn read_by_id(
@@ -602,14 +632,12 @@ impl Store {
         }
 
         let mut found = vec![RowSet::default(); queries.len()];
-        if !keys.is_empty() {
-            for row in self.backend.fetch_list(&read_statement(&keys)).await? {
-                let found = &mut found[row.position(queries.len())?];
-                if add_row(found, &row).is_none() {
-                    found
-                        .damaged
-                        .push(id_of_damaged(&row, read_column::VERSION));
-                }
+        for row in self.read_rows(&keys).await? {
+            let found = &mut found[row.position(queries.len())?];
+            if add_row(found, &row).is_none() {
+                found
+                    .damaged
+                    .push(id_of_damaged(&row, read_column::VERSION));
             }
         }
 
