@@ -33,7 +33,7 @@ pub(crate) struct AccountArgs {
     #[arg(long, global = true, value_name = "DIR")]
     pub(crate) folder: Option<PathBuf>,
     /// The directory with the key that unlocks the account on this device. `init` and `clone`
-    /// default to $HOLDFAST_MEMBER_STATE or $XDG_STATE_HOME/holdfast, and remember it.
+    /// remember it, or else $HOLDFAST_MEMBER_STATE. The default is $XDG_STATE_HOME/holdfast.
     #[arg(long, global = true, value_name = "DIR")]
     pub(crate) state: Option<PathBuf>,
     /// The account's id, name or DID, if the data folder has several.

@@ -85,9 +85,11 @@ impl Stat {
         self.mode.map(|mode| mode & 0o044 == 0)
     }
 
-    /// Whether the users outside the group can read, or `None` if the permissions are unknown.
-    pub(super) fn is_public(&self) -> Option<bool> {
-        self.mode.map(|mode| mode & 0o004 != 0)
+    /// Whether the users outside the group can read, or `None` if the permissions are unknown. They
+    /// must also be able to enter a directory.
+    pub(super) fn is_public(&self, is_directory: bool) -> Option<bool> {
+        let needed = if is_directory { 0o005 } else { 0o004 };
+        self.mode.map(|mode| mode & needed == needed)
     }
 
     pub(super) fn is_link(&self) -> bool {

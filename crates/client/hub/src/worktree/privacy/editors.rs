@@ -29,8 +29,8 @@ pub(super) fn is_editor_file(root: &Path, path: &str) -> bool {
     if word_documents(root, path).next().is_some() {
         return metadata(path).is_ok_and(|file| file.is_file());
     }
-    let original = name
-        .strip_suffix('~')
+    let original = numbered_backup_of(name)
+        .or_else(|| name.strip_suffix('~'))
         .or_else(|| name.strip_prefix('#')?.strip_suffix('#'));
     if original.is_some_and(|name| !name.is_empty() && metadata(&join(parent, name)).is_ok()) {
         return true;
@@ -42,6 +42,12 @@ pub(super) fn is_editor_file(root: &Path, path: &str) -> bool {
                     bytes.contains(&b'@') && String::from_utf8_lossy(&bytes).lines().count() == 1
                 })
         })
+}
+
+/// Returns `notes` for `notes.~12~`, as Emacs and `cp --backup` name a copy.
+fn numbered_backup_of(name: &str) -> Option<&str> {
+    let (original, number) = name.strip_suffix('~')?.rsplit_once(".~")?;
+    number.parse::<u32>().is_ok().then_some(original)
 }
 
 /// Whether an editor seems to be saving `path`: the file is missing, and a temporary copy of it has

@@ -9,16 +9,19 @@ use unicode_normalization::UnicodeNormalization;
 use super::editors::EDITOR_NAMES;
 use crate::worktree::names::fold_case;
 
-pub(super) const DEFAULTS: [&str; 17] = [
+pub(super) const DEFAULTS: [&str; 19] = [
     "*.swp",
     "*.swo",
     "*.swn",
     "*.swx",
+    ".*.kate-swp",
     "*___jb_tmp___",
     "*___jb_old___",
     ".~lock.*#",
     // LibreOffice saves through such a file, whose name starts with its process id.
     "lu[0-9]*.tmp",
+    // Word saves through `~WRD0000.tmp` and `~WRL0001.tmp`.
+    "~WR[DL][0-9]*.tmp",
     ".goutputstream-*",
     ".DS_Store",
     // macOS stores extended attributes in such files on disks that lack them.

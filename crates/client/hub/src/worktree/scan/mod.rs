@@ -703,7 +703,7 @@ impl<'a> Scan<'a> {
     fn is_access_changed(&self, item: usize) -> bool {
         let new = self.listing.items[item].stat;
         let is_changed = |old: &Entry| match old.stat.is_private() {
-            Some(true) => new.is_public() == Some(true),
+            Some(true) => new.is_public(old.is_directory()) == Some(true),
             Some(false) => new.is_private() == Some(true) || self.opened.contains(&item),
             None => false,
         };
@@ -718,8 +718,8 @@ impl<'a> Scan<'a> {
         let items = self.listing.items.iter().enumerate();
         let opened = items.filter(|(position, item)| {
             self.entry(*position).is_some_and(|old| {
-                old.stat.is_public() == Some(false)
-                    && item.stat.is_public() == Some(true)
+                old.stat.is_public(old.is_directory()) == Some(false)
+                    && item.stat.is_public(old.is_directory()) == Some(true)
                     && base.node(old.node).is_some_and(|node| node.private)
             })
         });

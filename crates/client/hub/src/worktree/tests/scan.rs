@@ -11,7 +11,8 @@ use crate::worktree::stat::Stat;
 fn defaults_hide_editor_files_but_not_real_files_with_similar_names() {
     let tree = Fixture::new("x=1");
     let hidden = "a.swp=1 a.swo=1 a.swn=1 a.swx=1 a___jb_tmp___=1 a___jb_old___=1 .~lock.a#=1 .goutputstream-A=1 \
-        .DS_Store=1 Thumbs.db=1 desktop.ini=1 .git/ 4913= x~=1 #x#=1 .#x=me@host.1";
+        .DS_Store=1 Thumbs.db=1 desktop.ini=1 .git/ 4913= x~=1 x.~12~=1 .x.kate-swp=1 ~WRL0001.tmp=1 \
+        #x#=1 .#x=me@host.1";
     tree.write(hidden);
     symlink("me@host", tree.path(".#link")).unwrap();
     let index = tree.index();
@@ -22,7 +23,7 @@ fn defaults_hide_editor_files_but_not_real_files_with_similar_names() {
             .iter()
             .filter(|path| path.rule == Rule::Default)
             .count(),
-        17
+        20
     );
 
     let tree = Fixture::new("x=1 4913=data y~=1 #y#=1 .#y=text x~/");

@@ -41,7 +41,8 @@ impl Access {
 
     fn change(&mut self, at: usize, old: u32, new: u32) {
         let is_private = |mode: u32| mode & 0o044 == 0;
-        let is_public = |mode: u32| mode & 0o004 != 0;
+        // Only the directory's owner has the execute bit, which the others then need too.
+        let is_public = |mode: u32| mode & 0o005 == (mode >> 6) & 0o005;
         let restricts = !is_private(old) && is_private(new);
         let lifts =
             is_public(new) && !is_public(old) && (is_private(old) || self.is_marked_private);
@@ -69,7 +70,7 @@ impl World {
             self.sync(at);
             let old = self.devices[at].directory.mode(path);
             let modes = match path {
-                "vault/room" => [0o700, 0o700, 0o711, 0o750, 0o770, 0o755],
+                "vault/room" => [0o700, 0o700, 0o711, 0o744, 0o750, 0o770, 0o755],
                 _ => [0o600, 0o600, 0o640, 0o660, 0o664, 0o644],
             };
             let new = *modes.choose(&mut self.random).unwrap();
