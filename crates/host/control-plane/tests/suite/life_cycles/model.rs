@@ -802,6 +802,8 @@ impl Simulation {
             }
         }
 
+        // The last fault may have been an outage, which the ledgers lack until the jobs have run.
+        self.world.run_jobs().await;
         self.world.reconcile().await;
         let split = self.rng.random_range(START..now());
         let books = books_split_at(&self.world, split).await;
