@@ -195,19 +195,29 @@ async fn another_programs_long_read_is_named_instead_of_a_full_disk_as_root() {
     let host = Process::spawn(command("serve"), folder.path(), &flags).until_serving();
     let tenant = Tenant::add(command("carry add"));
 
-    let read = "import sqlite3, sys
-database = sqlite3.connect(sys.argv[1])
-database.executescript('BEGIN; SELECT count(*) FROM spaces')
+    let begin = |sql: &str| {
+        let script = "import sqlite3, sys
+database = sqlite3.connect(sys.argv[1], timeout=60)
+database.executescript(sys.argv[2])
 print(flush=True)
 input()";
-    let mut python = Command::new("python3");
-    python
-        .args(["-c", read])
-        .arg(data.join(store::DATABASE_FILE));
-    let mut python = disk.in_namespace(&python);
-    let python = python.stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut reader = python.spawn().unwrap();
-    reader.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        let mut python = Command::new("python3");
+        python.args(["-c", script]);
+        python.arg(data.join(store::DATABASE_FILE)).arg(sql);
+        let mut python = disk.in_namespace(&python);
+        let python = python.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut holder = python.spawn().unwrap();
+        holder.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        holder
+    };
+    let mut writer = begin("BEGIN IMMEDIATE");
+    let report = expect_failure(&mut command("doctor"));
+    let cause = format!("process {} (python3) keeps a write", writer.id());
+    assert!(report.contains(&cause), "{report}");
+    writer.kill().unwrap();
+    writer.wait().unwrap();
+
+    let mut reader = begin("BEGIN; SELECT count(*) FROM spaces");
     let cause = format!("process {} (python3) keeps a read", reader.id());
     let report = output_text(&command("doctor").output().unwrap());
     assert!(report.contains(&cause), "{report}");
@@ -262,6 +272,7 @@ async fn a_host_whose_file_is_locked_or_moved_says_why_and_resumes() {
     expect_failure(&mut holdfast(&data, "bucket pause"));
     let report = expect_failure(&mut holdfast(&data, "doctor"));
     assert!(report.contains("was moved"), "{report}");
+    assert!(report.contains("put holdfast.sqlite back"), "{report}");
     assert!(!file.exists());
 
     std::fs::rename(&aside, &file).unwrap();

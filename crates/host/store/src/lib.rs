@@ -41,6 +41,6 @@ pub use sql::Store;
 pub use sql::operations::hosting::recipients::RecipientClaim;
 pub use sql::operations::spaces::export::{ExportError, SpaceExport};
 pub use sqlite::{
-    DATABASE_FILE, LOCK_FILE, OpenError, find_long_read, is_folder_locked, is_sqlite_intact,
-    lock_folder,
+    DATABASE_FILE, LOCK_FILE, LongTransaction, OpenError, find_long_transaction,
+    has_sqlite_database, is_folder_locked, is_sqlite_intact, lock_folder,
 };

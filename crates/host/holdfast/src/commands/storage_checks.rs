@@ -13,7 +13,7 @@ use units::plural;
 /// # Errors
 /// The file is corrupt or cannot be read.
 pub(super) async fn check_sqlite_file(config: &Config, depth: IntegrityCheck) -> Result<()> {
-    if config.uses_postgres() || !config.data.join(store::DATABASE_FILE).try_exists()? {
+    if config.uses_postgres() || !store::has_sqlite_database(&config.data)? {
         return Ok(());
     }
     let is_intact = store::is_sqlite_intact(&config.data, depth).await;

@@ -120,6 +120,9 @@ impl PostgresOptions {
             ("tcp_keepalives_idle", "30"),
             ("tcp_keepalives_interval", "10"),
             ("tcp_keepalives_count", "3"),
+            // The same for a client that stops reading a result, such as a suspended export. Its
+            // snapshot would hold back vacuum.
+            ("tcp_user_timeout", "60000"),
             ("jit", "off"),
             // Hex is the only text form of `bytea` that sqlx decodes.
             ("bytea_output", "hex"),

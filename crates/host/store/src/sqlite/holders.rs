@@ -16,22 +16,35 @@ use super::{DATABASE_FILE, LOCK_FILE};
 pub(super) const WRITE_LOCK: RangeInclusive<u64> = 120..=120;
 pub(super) const READ_LOCKS: RangeInclusive<u64> = 123..=127;
 
-/// A read is long if each of these looks finds it.
+/// A transaction is long if each of these looks finds it.
 const LOOKS: u32 = 10;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Names a process other than the host that keeps a read of the SQLite database in `folder` open,
-/// so that the WAL cannot be emptied. Takes a second if there is one.
-pub async fn find_long_read(folder: &Path) -> Option<String> {
+/// A transaction that another process keeps open.
+pub struct LongTransaction {
+    /// The process, in words.
+    pub process: String,
+    /// A write stops the host's writes at once. A read keeps the WAL from being emptied.
+    pub is_write: bool,
+}
+
+/// Finds a process other than the host that keeps a transaction of the SQLite database in `folder`
+/// open. Takes a second if there is one.
+pub async fn find_long_transaction(folder: &Path) -> Option<LongTransaction> {
     let index = companion(&folder.join(DATABASE_FILE), "-shm");
     let host = other_holders(&folder.join(LOCK_FILE), &(0..=u64::MAX));
+    // A writer also holds a read lock.
     let mut readers = &other_holders(&index, &READ_LOCKS) - &host;
     for _ in 0..LOOKS {
         readers.first()?;
         tokio::time::sleep(LOOK_INTERVAL).await;
         readers = &readers & &other_holders(&index, &READ_LOCKS);
     }
-    readers.first().copied().map(describe)
+    let writers = &readers & &other_holders(&index, &WRITE_LOCK);
+    Some(LongTransaction {
+        process: describe(*writers.first().or(readers.first())?),
+        is_write: !writers.is_empty(),
+    })
 }
 
 /// Names another process that holds one of the `locks` of `database`.

@@ -41,9 +41,11 @@ use pool::Pool;
 use query::{Output, Query};
 use transaction::SqliteTransaction;
 
-pub use holders::find_long_read;
+pub use holders::{LongTransaction, find_long_transaction};
 pub use observe::is_sqlite_intact;
-pub use open::{DATABASE_FILE, LOCK_FILE, OpenError, is_folder_locked, lock_folder};
+pub use open::{
+    DATABASE_FILE, LOCK_FILE, OpenError, has_sqlite_database, is_folder_locked, lock_folder,
+};
 pub(crate) use row::SqliteRow;
 
 /// The statements that test whether a commit would succeed. The test row is committed before it is

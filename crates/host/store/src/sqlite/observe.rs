@@ -12,7 +12,7 @@ use super::SqliteBackend;
 use super::disk::DiskState;
 use super::files::{DatabaseFiles, companion};
 use super::migrate::{check_migrated, check_schema};
-use super::open::{DATABASE_FILE, OpenError, READERS, connect};
+use super::open::{DATABASE_FILE, OpenError, READERS, connect, has_sqlite_database};
 use super::pool::Pool;
 use crate::model::IntegrityCheck;
 use crate::sql::Store;
@@ -50,12 +50,10 @@ pub async fn is_sqlite_intact(folder: &Path, depth: IntegrityCheck) -> Result<bo
 }
 
 async fn observe(folder: &Path) -> Result<SqliteBackend, OpenError> {
-    let file = folder.join(DATABASE_FILE);
-    match file.try_exists() {
-        Ok(true) => {}
-        Ok(false) => return Err(OpenError::Folder(ErrorKind::NotFound)),
-        Err(error) => return Err(OpenError::Folder(error.kind())),
+    if !has_sqlite_database(folder)? {
+        return Err(OpenError::Folder(ErrorKind::NotFound));
     }
+    let file = folder.join(DATABASE_FILE);
 
     // Without a WAL, a read-only connection would create the WAL files and leave them behind.
     let access = if companion(&file, "-wal").exists() {

@@ -121,11 +121,9 @@ impl Store {
 impl SqliteBackend {
     pub(super) async fn open(folder: &Path) -> Result<SqliteBackend, OpenError> {
         let lock = lock_folder(folder)?;
+        // A folder without a database gets a new one, unless that would delete a WAL.
+        has_sqlite_database(folder)?;
         let files = Arc::new(DatabaseFiles::new(folder));
-        let wal = companion(&files.database, "-wal").metadata();
-        if wal.is_ok_and(|wal| wal.len() > 0) && matches!(files.database.try_exists(), Ok(false)) {
-            return Err(OpenError::MissingFile);
-        }
 
         // Create the database file here with restricted permissions. SQLite would create it
         // world-readable, and the root of a volume is often world-readable too. An error is
@@ -201,6 +199,21 @@ pub(super) fn connect<'a>(
         connection.pragma(None, name, value, |_| Ok(()))?;
     }
     Ok(connection)
+}
+
+/// Whether `folder` has a database.
+///
+/// # Errors
+/// [`OpenError::MissingFile`] if it has only the database's WAL; [`OpenError::Folder`].
+pub fn has_sqlite_database(folder: &Path) -> Result<bool, OpenError> {
+    let file = folder.join(DATABASE_FILE);
+    let exists = file.try_exists();
+    let exists = exists.map_err(|error| OpenError::Folder(error.kind()))?;
+    let wal = companion(&file, "-wal").metadata();
+    if !exists && wal.is_ok_and(|wal| wal.len() > 0) {
+        return Err(OpenError::MissingFile);
+    }
+    Ok(exists)
 }
 
 /// Locks a data folder until the result is dropped. Creates the folder if necessary.

@@ -9,7 +9,7 @@ use server::config::Config;
 use server::storage::data_folder;
 use server::storage::database::Database;
 use server::storage::volume::Volume;
-use store::{DatabaseSize, IntegrityCheck, TransactionAges};
+use store::{DatabaseSize, IntegrityCheck, LongTransaction, TransactionAges};
 
 use super::{Finding, Storage};
 use crate::commands::storage_checks::check_sqlite_file;
@@ -73,7 +73,7 @@ pub(super) fn check_volume(folder: &Path, text: String) -> Result<Finding> {
 }
 
 pub(super) async fn check_database(config: Arc<Config>) -> Result<(Finding, Option<Database>)> {
-    if !config.uses_postgres() && !config.data.join(store::DATABASE_FILE).try_exists()? {
+    if !config.uses_postgres() && !store::has_sqlite_database(&config.data)? {
         return Ok((
             Finding::Ok("SQLite; the first start creates it".to_owned()),
             None,
@@ -98,14 +98,18 @@ pub(super) async fn check_database(config: Arc<Config>) -> Result<(Finding, Opti
         config.store_kind()
     );
     let size = tokio::time::timeout(SIZE_TIMEOUT, database.store().database_size()).await;
-    let long_read = if config.uses_postgres() {
+    let long_transaction = if config.uses_postgres() {
         None
     } else {
-        store::find_long_read(&config.data).await
+        store::find_long_transaction(&config.data).await
     };
-    let finding = if let Some(reader) = long_read {
+    let finding = if let Some(LongTransaction { process, is_write }) = long_transaction {
+        ensure!(
+            !is_write,
+            "{process} keeps a write open, so no device can sync: end it"
+        );
         Finding::Warn(format!(
-            "{text}, but {reader} keeps a read open: end it, because the WAL grows meanwhile until \
+            "{text}, but {process} keeps a read open: end it, because the WAL grows meanwhile until \
              writes stop"
         ))
     } else if !is_file_checked {
