@@ -274,6 +274,7 @@ impl PeerSync {
         ingest: &Ingest,
     ) -> Comparison {
         let has_new_interests = !self.has_interests_of(&hello);
+        self.protocol = hello.protocol;
         self.gaps.on_hello(&hello, has_new_interests);
         // A partial copy may have dropped a collection, and now needs it again.
         if has_new_interests {

@@ -305,8 +305,9 @@ impl PeerSync {
             self.offers.add_history(have, &collection);
         } else {
             let access_changes = sets.collections().access_changes();
+            let queued = self.offers.ids();
             self.refusals
-                .delay_repeats(&collection, &mut have, access_changes, io.now());
+                .delay_repeats(&collection, &mut have, queued, access_changes, io.now());
             self.offers.add(have.into_iter().rev(), &collection);
         }
         // After a reversed session, a hello with differing sums would make the peer start another

@@ -24,7 +24,7 @@
 //! - A hello is complete, or says that it is not, or is not sent (`listing`).
 //! - A partial copy's own requests cause no loop (`gaps`) and few duplicates (`deliveries`).
 //! - An app gets its access changes first, and in an order that it can take in (`history_offers`).
-//! - Versions that a peer refuses are offered again ever less often (`refusals`).
+//! - Records of another sync version are offered again ever less often (`refusals`).
 //! - During a restore, sessions that could cause an upload stay queued for up to a minute. The
 //!   peer's own requests for those collections stay open, so they confirm nothing.
 //! - A peer does not time out while the host has unhandled input from it (04 §7.2).
@@ -53,6 +53,7 @@ mod wants;
 use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
+use minca_record::protocol::Protocol;
 use rows::StoredVersion;
 
 use confirmation::{Unstored, Withheld};
@@ -96,6 +97,8 @@ pub(crate) struct PeerSync {
     gaps: Gaps,
     deliveries: Deliveries,
     refusals: Refusals,
+    /// The sync version of the peer's last hello.
+    protocol: Protocol,
     /// Memory used by collection names in the peer's hellos. Cached, because there can be thousands.
     name_bytes: usize,
 }
@@ -117,6 +120,7 @@ impl PeerSync {
             gaps: Gaps::default(),
             deliveries: Deliveries::default(),
             refusals: Refusals::default(),
+            protocol: Protocol::LATEST,
             name_bytes: 0,
             config,
         }
@@ -337,6 +341,7 @@ mod tests {
             let hello = Hello {
                 checks_files: false,
                 is_restoring: false,
+                protocol: Protocol::LATEST,
                 extent: Extent::Unstated,
                 holds: Holds::All,
                 sums: Default::default(),

@@ -268,6 +268,8 @@ impl PeerSync {
             if read < ids.len() {
                 queue.put_back(ids.split_off(read));
             }
+            self.refusals
+                .on_sent(versions, &self.offers.ids, self.protocol);
             let selected = self.select_versions(versions, io.now());
             versions_message::send_unsolicited(&selected, io);
         }

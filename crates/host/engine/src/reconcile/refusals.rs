@@ -1,4 +1,4 @@
-//! Delays the offers of versions that a peer has been sent before, and still lacks.
+//! Delays the repeated offers of the records that an app refuses for its sync version.
 //!
 //! An app refuses the record keys of another sync version, and does not say so. Its sums then never
 //! match, and each of its hellos would make the host send those records again.
@@ -6,15 +6,21 @@
 //! The host keeps only sums. A session lists its ids oldest first, so the versions that were offered
 //! before are a prefix, and a new write is offered at once.
 //!
-//! Records that wait for an access change also come back as missing, and must be sent again. So an
-//! offer counts only if the peer had the whole of `sys.*`, and an access change ends all delays.
+//! Any other version that comes back as missing was lost, as in a storage fault, and must be sent
+//! again at once. So an offer counts only if all its versions have keys of another sync version.
+//! It also counts only if the peer had the whole of `sys.*`, and an access change ends all delays.
 
 use std::collections::{HashMap, HashSet};
 
 use minca_record::content_id::ContentId;
+use minca_record::json;
+use minca_record::protocol::Protocol;
+use minca_record::version::Version;
 use minca_sync::message::is_system;
 use minca_sync::sum::Sum;
+use rows::StoredVersion;
 
+use super::id_set::IdSet;
 use crate::event::Millis;
 
 /// The delay before the first repeat. It doubles with each one.
@@ -29,7 +35,7 @@ const MAX_BYTES: usize = 256 << 10;
 /// What a peer lacked of one collection.
 #[derive(Debug)]
 struct Offered {
-    /// The ids that the last session found.
+    /// The ids that the last session found, or only `repeated` if the peer accepts one of them.
     latest: Sum,
     /// Those of them that an earlier session had found too. The peer may accept the others.
     repeated: Sum,
@@ -37,7 +43,7 @@ struct Offered {
     repeat_at: Millis,
 }
 
-/// The versions that one peer seems to refuse.
+/// The versions that one peer refuses.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     /// The number of access changes at the peer's last hello, if its `sys.*` was level then.
@@ -70,11 +76,12 @@ impl Refusals {
     }
 
     /// Removes the ids whose repeat is not due from those that a session found `missing`, which are
-    /// oldest first.
+    /// oldest first. `queued` has the offers that have yet to be sent.
     pub(super) fn delay_repeats(
         &mut self,
         collection: &str,
         missing: &mut Vec<ContentId>,
+        queued: &IdSet,
         access_changes: u64,
         now: Millis,
     ) {
@@ -94,6 +101,11 @@ impl Refusals {
                 .into_iter()
                 .find(is_prefix)
         {
+            // The keys of the queued versions are not known yet, so no id becomes a repeat.
+            if queued.includes(collection) {
+                missing.drain(..repeated.count() as usize);
+                return;
+            }
             offered.latest = latest;
             offered.repeated = repeated;
             if now < offered.repeat_at {
@@ -121,6 +133,59 @@ impl Refusals {
             self.bytes += added;
         }
     }
+
+    /// Forgets the last offer of each collection in which a peer of `protocol` accepts one of
+    /// `versions`. `queued` has their ids, and those of the offers that follow.
+    pub(super) fn on_sent(
+        &mut self,
+        versions: &[StoredVersion],
+        queued: &IdSet,
+        protocol: Protocol,
+    ) {
+        for version in versions {
+            if let Some(offered) = self.collections.get_mut(&version.collection)
+                && offered.latest != offered.repeated
+                && !is_refused(version, versions, queued, protocol)
+            {
+                offered.latest = offered.repeated;
+            }
+        }
+    }
+}
+
+/// Whether an app of `protocol` refuses `version`, which travels in `message`: its key is of
+/// another sync version, and the app lacks the record's first version. An upgraded app accepts the
+/// edits of a record that it has.
+fn is_refused(
+    version: &StoredVersion,
+    message: &[StoredVersion],
+    queued: &IdSet,
+    protocol: Protocol,
+) -> bool {
+    let Some(parsed) = parse(version) else {
+        return false;
+    };
+    if parsed
+        .genesis()
+        .is_some_and(|first| queued.collection(&first).is_none())
+    {
+        return false;
+    }
+
+    // An owned key shows its sync version only together with its creator's account.
+    let key_protocol = |version: &Version| {
+        Protocol::allowing(version.key(), version.claimed_root()?, version.collection())
+    };
+    let found = key_protocol(&parsed).or_else(|| {
+        let record = message.iter().filter(|other| other.key == version.key);
+        record.rev().find_map(|other| key_protocol(&parse(other)?))
+    });
+    found.is_some_and(|found| found != protocol)
+}
+
+fn parse(version: &StoredVersion) -> Option<Version> {
+    let value = json::from_slice(&version.encode(), json::MAX_MESSAGE_DEPTH).ok()?;
+    Version::from_json(value).ok()
 }
 
 fn sum_of(ids: &[ContentId]) -> Sum {

@@ -6,6 +6,7 @@ use crate::support::host::{Host, sync_pair};
 use engine::{EngineConfig, Event, Metric, PeerId, PeerMessage, StoreFailure};
 use minca_record::did::Did;
 use minca_record::json::Object;
+use minca_record::protocol::Protocol;
 use minca_sync::message::{
     Extent, Hello, Holds, Message, Reconcile, ReconcileReply, RequestId, Want,
 };
@@ -216,6 +217,7 @@ fn a_push_reaches_every_peer_that_holds_its_collection_and_no_other() {
                 Message::Hello(Hello {
                     checks_files: false,
                     is_restoring: false,
+                    protocol: Protocol::LATEST,
                     extent: Extent::Unstated,
                     holds,
                     sums,
@@ -342,6 +344,7 @@ fn an_unanswered_session_times_out_and_restarts_on_the_next_hello() {
         Message::Hello(Hello {
             checks_files: false,
             is_restoring: false,
+            protocol: Protocol::LATEST,
             extent: Extent::Unstated,
             holds: Holds::All,
             sums,
@@ -382,6 +385,7 @@ fn the_peer_whose_did_sorts_first_initiates_and_the_other_replies_once() {
         Message::Hello(Hello {
             checks_files: false,
             is_restoring: false,
+            protocol: Protocol::LATEST,
             extent: Extent::Unstated,
             holds: Holds::All,
             sums: [("app.note".into(), None)].into(),

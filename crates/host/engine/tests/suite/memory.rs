@@ -8,6 +8,7 @@ use engine::{Engine, EngineConfig, Event, PeerMessage};
 use minca_record::did::Did;
 use minca_record::hash::sha256;
 use minca_record::json::Object;
+use minca_record::protocol::Protocol;
 use minca_sync::item::Item;
 use minca_sync::message::{Extent, Hello, Holds, Message};
 use minca_sync::negentropy::SortedItems;
@@ -193,6 +194,7 @@ fn the_memory_estimate_is_close_to_actual_usage() {
                 let hello = Hello {
                     checks_files: false,
                     is_restoring: false,
+                    protocol: Protocol::LATEST,
                     extent: Extent::Unstated,
                     holds: Holds::Only(names.clone()),
                     sums: sums.collect(),

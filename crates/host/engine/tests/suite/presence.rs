@@ -8,6 +8,7 @@ use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::{self, Object};
 use minca_record::note::sign_note;
+use minca_record::protocol::Protocol;
 use minca_record::signing::SigningKey;
 use minca_sync::envelope::write_who;
 use minca_sync::message::{Extent, Hello, Holds, Message, Want};
@@ -92,6 +93,7 @@ impl Fixture {
         let hello = Hello {
             checks_files: false,
             is_restoring: false,
+            protocol: Protocol::LATEST,
             extent: Extent::Unstated,
             holds: Holds::All,
             sums: Default::default(),

@@ -12,6 +12,8 @@ use crate::support::host::Host;
 
 const RECORDS: usize = 20;
 const MINUTE: u64 = 60_000;
+/// Simulated time for the messages that follow a hello.
+const EXCHANGE: u64 = 5_000;
 
 struct Fixture {
     host: Host,
@@ -102,6 +104,45 @@ fn refused_records_are_repeated_ever_less_often_and_delay_no_other() {
             "seed {seed}: {received}"
         );
     }
+}
+
+#[test]
+fn a_record_that_an_app_failed_to_store_arrives_with_its_next_heartbeat() {
+    for seed in 0..12 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let protocol = Protocol::ALL[seed as usize % 2];
+        let kind = CopyKind::ALL[seed as usize % 3];
+        let (mut fixture, mut app) = Fixture::new(protocol, seed < 6, kind);
+        for _ in 0..3 {
+            app.run(&mut fixture.host, random.random_range(0..2 * MINUTE));
+            app.has_storage_fault = true;
+            for _ in 0..random.random_range(1..5) {
+                fixture.write(Protocol::ALL[random.random_range(0..Protocol::ALL.len())]);
+                app.run(&mut fixture.host, random.random_range(0..MINUTE));
+            }
+            app.has_storage_fault = false;
+            app.run(&mut fixture.host, HEARTBEAT + EXCHANGE);
+            fixture.assert_has_its_records(&app);
+        }
+    }
+}
+
+#[test]
+fn the_edits_of_a_refused_record_are_delayed_with_it() {
+    let (mut fixture, mut app) = Fixture::new(Protocol::LATEST, false, CopyKind::Full);
+    // Another account edits it, so the edits do not show the key's sync version.
+    let (_, mut version) = fixture.written[0].clone();
+    for second in 100..103 {
+        version = fixture.signers[1].write(&Draft {
+            second,
+            ..Draft::after(&version, Some("edited"))
+        });
+        fixture.upload(&version);
+    }
+    app.run(&mut fixture.host, 10 * MINUTE);
+    let before = app.counters().versions_received;
+    app.run(&mut fixture.host, 2 * MINUTE);
+    assert_eq!(app.counters().versions_received, before);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minca_record::protocol::Protocol;
 use minca_record::{
     hex,
     json::{Object, Text, Value},
@@ -22,6 +23,8 @@ const MAX_LISTED_HOLDS: usize = 100_000;
 /// A peer's sync hello. Names with lone surrogates are skipped, because no collection can have one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hello {
+    /// The sync version that the peer speaks.
+    pub protocol: Protocol,
     /// The collections the peer holds.
     pub holds: Holds,
     /// The fingerprint of each non-empty collection. An invalid fingerprint is `None` and never
@@ -123,10 +126,11 @@ pub fn is_system(collection: &str) -> bool {
 }
 
 impl Hello {
-    pub(super) fn from_json(object: &Object) -> Result<Self, MessageError> {
+    pub(super) fn from_json(object: &Object, protocol: Protocol) -> Result<Self, MessageError> {
         let sums = object.get("sums").and_then(Value::as_object);
         let sums = sums.ok_or(MessageError::InvalidSums)?;
         Ok(Self {
+            protocol,
             holds: Holds::from_json(object.get("holds")),
             sums: sums
                 .iter()

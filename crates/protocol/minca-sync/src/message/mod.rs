@@ -121,16 +121,16 @@ impl Message {
     pub fn from_json(payload: Value) -> Result<Self, MessageError> {
         let mut object = payload.into_object().ok_or(MessageError::NotAnObject)?;
         let version = object.get("v").and_then(Value::as_u64);
-        if version.and_then(Protocol::from_number).is_none() {
+        let Some(protocol) = version.and_then(Protocol::from_number) else {
             return Err(MessageError::UnsupportedVersion(version));
-        }
+        };
         let kind = object.get("type").and_then(Value::as_text);
         let kind = kind
             .ok_or(MessageError::MissingType)?
             .as_str()
             .unwrap_or_default();
         match kind {
-            "hello" => Hello::from_json(&object).map(Self::Hello),
+            "hello" => Hello::from_json(&object, protocol).map(Self::Hello),
             "reconcile" => Reconcile::from_json(&object).map(Self::Reconcile),
             "reconciled" => Reconciled::from_json(&object).map(Self::Reconciled),
             "want" => Want::from_json(&object).map(Self::Want),

@@ -3,6 +3,7 @@
 
 use minca_record::files::{CHUNK_SIZE, MAX_FILE_SIZE, MAX_FILES};
 use minca_record::json::{MAX_MESSAGE_DEPTH, from_slice};
+use minca_record::protocol::Protocol;
 use minca_sync::message::{
     Extent, Hello, Holds, MAX_CHUNKS_PER_REQUEST, MAX_FILE_BYTES, MAX_HELLO_COLLECTIONS, MAX_IDS,
     MAX_NEGENTROPY_BYTES, MAX_STORED_IDS, Message, SYNC_VERSION, write_hello,
@@ -30,6 +31,7 @@ fn section_4_hello() {
     let hello = Hello {
         checks_files: false,
         is_restoring: false,
+        protocol: Protocol::LATEST,
         extent: Extent::Unstated,
         holds: Holds::All,
         sums: sums.map(|(name, sum)| (name.into(), Some(sum))).into(),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minca_record::protocol::Protocol;
 use minca_record::{
     content_id::ContentId,
     json::{self, MAX_MESSAGE_DEPTH, Object, Value},
@@ -65,7 +66,7 @@ proptest! {
             write_hello(out, &holds, sums.iter().map(|(name, sum)| (&**name, *sum)), reply);
         });
         let sums = sums.into_iter().map(|(name, sum)| (name, Some(sum))).collect();
-        prop_assert_eq!(message, Message::Hello(Hello { checks_files: false, is_restoring: false, extent: Extent::Unstated, holds, sums, reply, depth: Depth::Full }));
+        prop_assert_eq!(message, Message::Hello(Hello { checks_files: false, is_restoring: false, protocol: Protocol::LATEST, extent: Extent::Unstated, holds, sums, reply, depth: Depth::Full }));
     }
 
     #[test]

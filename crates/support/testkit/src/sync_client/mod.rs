@@ -376,6 +376,7 @@ impl SyncClient {
             depth: self.depth,
             checks_files: false,
             is_restoring: false,
+            protocol: self.protocol,
             extent: Extent::Unstated,
         };
         self.send(Message::Hello(hello));

@@ -15,6 +15,8 @@ pub struct Client {
     pub step_millis: Millis,
     /// How long a push takes to reach the host. Later messages wait behind it.
     pub push_millis: Millis,
+    /// While this is set, the client stores none of the versions that it receives.
+    pub has_storage_fault: bool,
     /// The push in transit, and when it arrives.
     push: Option<(Message, Millis)>,
     peer: u64,
@@ -35,6 +37,7 @@ impl Client {
         Client {
             step_millis: 10,
             push_millis: 0,
+            has_storage_fault: false,
             push: None,
             peer,
             model,
@@ -52,9 +55,15 @@ impl Client {
     /// Handles the messages that the host has sent.
     pub fn receive_all(&mut self, host: &mut Host) {
         for message in host.take_sent(self.peer) {
-            if let PeerMessage::Sync(message) = message {
-                self.model.receive(message, host.now);
+            let PeerMessage::Sync(mut message) = message else {
+                continue;
+            };
+            match &mut message {
+                Message::PushUpdate(_) if self.has_storage_fault => continue,
+                Message::Versions(batch) if self.has_storage_fault => batch.versions.clear(),
+                _ => {}
             }
+            self.model.receive(message, host.now);
         }
     }
 

@@ -1,6 +1,7 @@
 //! Helpers for acting as the responder in sessions that the host initiates.
 
 use minca_record::did::Did;
+use minca_record::protocol::Protocol;
 use minca_sync::message::{Extent, Hello, Holds, Message, Reconcile, ReconcileReply, Reconciled};
 use minca_sync::negentropy::{FrameLimit, Responder, ResponderStep, SortedItems};
 use minca_sync::shallow::Depth;
@@ -21,6 +22,7 @@ pub fn hello(sums: &[(&str, Option<[u8; 16]>)], reply: bool) -> Message {
     Message::Hello(Hello {
         checks_files: false,
         is_restoring: false,
+        protocol: Protocol::LATEST,
         extent: Extent::Unstated,
         holds: Holds::All,
         sums: sums
