@@ -184,7 +184,8 @@ impl Site {
         });
     }
 
-    /// The record at the latest sync version's key loses to its twin, which has more versions.
+    /// The record at the latest sync version's key wins, although its twin has more versions. The
+    /// build of the fixture `0.5.0.6` showed that twin instead.
     fn populate_twins(&self) {
         let account = self.client("uma").account().did().to_string();
         self.in_each_space("uma", |space| {
@@ -203,12 +204,21 @@ impl Site {
     }
 
     fn check_twins(&self) {
+        let account = self.client("uma").account().did().to_string();
         for (device, lost_edits) in [("uma", 1), ("uma-laptop", 0)] {
             self.in_each_space(device, |space| {
                 let twins = space.collection::<Counter>(TWINS);
                 let [winner] = twins.query().fetch().unwrap().items.try_into().unwrap();
-                assert_eq!(winner.value, Counter::new(2));
-                assert_eq!(twins.lost_edits().unwrap().len(), lost_edits);
+                assert_eq!(winner.value, Counter::new(0));
+                let lost = twins.lost_edits().unwrap();
+                assert_eq!(lost.len(), lost_edits);
+                for edit in lost {
+                    assert_eq!(edit.item().unwrap().unwrap().value, Counter::new(2));
+                }
+
+                let name = winner.key.split_once('.').unwrap().1;
+                let earlier = Protocol::ALL[0].owned_key(&account, TWINS, name);
+                assert_eq!(space.record(&earlier).unwrap().unwrap().seq, 1);
             });
         }
     }

@@ -7,7 +7,7 @@ use clock::UnixTime;
 use minca_record::did::Did;
 use minca_record::version::Version;
 
-use super::protocol::twins::{Loss, winner};
+use super::protocol::twins::{Loss, first_version, winner};
 use super::{Replica, WriteError};
 use crate::model::twin_keys::{is_derived, twin_keys};
 
@@ -18,10 +18,7 @@ impl Replica {
         if !is_derived(key) {
             return key.to_owned();
         }
-        let first = self.store.current(key).and_then(|current| {
-            let genesis = current.genesis();
-            genesis.map_or(Some(current), |id| self.store.get(&id))
-        });
+        let first = first_version(&self.store, key);
         let creator = first.and_then(|first| Did::parse_trusted(first.claimed_root()?).ok());
         let creator = creator.unwrap_or_else(|| self.device.account().did());
         self.live_key_of(&creator, collection, key)

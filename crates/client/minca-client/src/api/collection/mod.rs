@@ -38,8 +38,9 @@ pub use query::{Cursor, Page, Query};
 ///
 /// Each sync version derives another key for one name or `onePer` identity. These *twins* stand for
 /// one record: a call with either key reads or writes the one that counts, so [`Item::key`] can
-/// differ from the argument. If devices have created both, they conflict like two edits. Queries
-/// omit the loser, which [`SpaceHandle::record`] still reads.
+/// differ from the argument. If devices have created both, the later sync version's counts, as in
+/// Minca's app. The other is a [`LostEdit`] on the device that wrote it. Queries omit it, but
+/// [`SpaceHandle::record`] still reads it.
 ///
 /// # Errors
 /// Every call can return a [local failure](SpaceHandle). The *write errors* are:

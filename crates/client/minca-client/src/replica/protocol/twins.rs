@@ -1,31 +1,39 @@
 //! Decides which of the records at [twin keys](crate::model::twin_keys) counts.
 //!
-//! Twins are one record, and the one whose visible version is latest (02 §4.3) wins, even if that
-//! is a delete. The result depends only on the stored versions, so all devices agree. The loser
-//! keeps its body, and is a lost edit on the device that wrote it.
+//! Twins are one record, and the one of the latest sync version wins, even if it is deleted: a new
+//! device of that version's app sees no other. The result depends only on the stored versions, so
+//! all devices agree. The loser keeps its body, and is a lost edit on the device that wrote it.
 
 use std::sync::Arc;
 
 use minca_record::version::Version;
 
 use super::gatekeeper::Gatekeeper;
-use super::lost_edits::{RecordVersions, outranks};
+use super::lost_edits::RecordVersions;
+use crate::model::twin_keys::twin_keys;
 use crate::storage::local_store::LocalStore;
 
-/// Returns the latest of the versions that readers see at `keys` in `collection`.
+/// Returns the version that readers see at the last of `keys` that has one in `collection`. The
+/// keys are those of [`twin_keys`].
 pub(crate) fn winner(
     store: &LocalStore,
     gatekeeper: &Gatekeeper,
     collection: &str,
     keys: &[String],
 ) -> Option<Arc<Version>> {
-    let visible = keys.iter().filter_map(|key| {
+    keys.iter().rev().find_map(|key| {
         // An earlier rule's key may be taken by another collection's record.
         let current = store.current(key)?;
         (current.collection() == collection)
             .then(|| gatekeeper.visible_version(collection, key, store))?
-    });
-    visible.reduce(|one, other| if outranks(&other, &one) { other } else { one })
+    })
+}
+
+/// Returns the first version of the record at `key`. Its account decides which keys are twins.
+pub(crate) fn first_version(store: &LocalStore, key: &str) -> Option<Arc<Version>> {
+    let current = store.current(key)?;
+    let genesis = current.genesis();
+    genesis.map_or(Some(current), |id| store.get(&id))
 }
 
 /// A record that has lost to its twin.
@@ -38,14 +46,15 @@ pub(crate) struct Loss {
 impl Loss {
     /// Returns `None` unless the record at `key` has lost to a twin.
     pub(crate) fn at(store: &LocalStore, gatekeeper: &Gatekeeper, key: &str) -> Option<Loss> {
-        let twins = store.twins_of(key);
-        if twins.is_empty() {
+        if store.twins_of(key).is_empty() {
             return None;
         }
-        let current = store.current(key)?;
-        let loser = gatekeeper.visible_version(current.collection(), key, store)?;
-        let winner = winner(store, gatekeeper, current.collection(), &twins)?;
-        outranks(&winner, &loser).then_some(Loss { loser, winner })
+        let first = first_version(store, key)?;
+        let collection = first.collection();
+        let keys = twin_keys(key, first.claimed_root()?, collection)?;
+        let loser = gatekeeper.visible_version(collection, key, store)?;
+        let winner = winner(store, gatekeeper, collection, &keys)?;
+        (winner.key() != key).then_some(Loss { loser, winner })
     }
 
     /// Returns whether the loser is this device's write, and the user has yet to decide about it.

@@ -51,16 +51,19 @@ fn named_keys(folder: &SharedFolder, notes: &Collection<Note>) -> (String, Strin
     (earlier_key(&latest, &account), latest)
 }
 
-/// The phone creates the latest twin, and the laptop writes the earlier one twice.
+/// The laptop creates the latest twin and edits it. The phone writes the earlier one more often.
 fn diverge(
     folder: &SharedFolder,
     laptop: &Collection<Note>,
     phone: &Collection<Note>,
 ) -> (String, String) {
     let (earlier, latest) = named_keys(folder, laptop);
-    phone.put(&latest, &note(7)).unwrap();
-    write_at(laptop, &earlier, 1);
-    write_at(laptop, &earlier, 2);
+    for count in [1, 2] {
+        laptop.put(&latest, &note(count)).unwrap();
+    }
+    for count in [5, 6, 7] {
+        write_at(phone, &earlier, count);
+    }
     (earlier, latest)
 }
 
@@ -122,7 +125,7 @@ fn the_loser_leaves_the_collection_and_is_a_lost_edit_of_its_writer() {
     let client = Client::new(folder.open("phone"));
     let phone = client.space(laptop.space().id()).unwrap().collection(NOTES);
     let (earlier, latest) = diverge(&folder, &laptop, &phone);
-    assert_eq!(listed(&phone), [(latest.clone(), 7)]);
+    assert_eq!(listed(&phone), [(earlier.clone(), 7)]);
     let mut events = client.events();
     let mut changes = phone.changes();
     changes.next().now_or_never().unwrap();
@@ -132,13 +135,13 @@ fn the_loser_leaves_the_collection_and_is_a_lost_edit_of_its_writer() {
     assert!(unread.any(|event| matches!(event, Event::EditsLost { .. })));
     let unread = std::iter::from_fn(|| changes.next().now_or_never()?);
     let changes: Vec<Change<Note>> = unread.map(Result::unwrap).collect();
-    let winner = phone.get(&latest).unwrap().unwrap();
+    let winner = phone.get(&earlier).unwrap().unwrap();
     assert_eq!(changes.len(), 2);
-    assert!(changes.contains(&Change::Deleted(latest.clone())));
+    assert!(changes.contains(&Change::Deleted(earlier.clone())));
     assert!(changes.contains(&Change::Written(winner)));
     for notes in [&laptop, &phone] {
-        assert_eq!(listed(notes), [(earlier.clone(), 2)]);
-        assert!(notes.space().record(&latest).unwrap().is_some());
+        assert_eq!(listed(notes), [(latest.clone(), 2)]);
+        assert!(notes.space().record(&earlier).unwrap().is_some());
     }
 
     assert!(laptop.lost_edits().unwrap().is_empty());
@@ -146,10 +149,10 @@ fn the_loser_leaves_the_collection_and_is_a_lost_edit_of_its_writer() {
     assert_eq!(lost.cause(), LossCause::Conflict);
     assert_eq!(lost.risk(), Some(RestoreRisk::NewerWork));
     lost.restore().unwrap();
-    assert_eq!(listed(&phone), [(earlier.clone(), 7)]);
+    assert_eq!(listed(&phone), [(latest.clone(), 7)]);
     assert_eq!(phone.space().replaced_edits().unwrap().len(), 1);
-    phone.update(&latest, |note| note.count += 1).unwrap();
-    assert_eq!(listed(&phone), [(earlier, 8)]);
+    phone.update(&earlier, |note| note.count += 1).unwrap();
+    assert_eq!(listed(&phone), [(latest, 8)]);
     assert!(phone.lost_edits().unwrap().is_empty());
 }
 
@@ -160,15 +163,15 @@ fn a_delete_erases_the_loser_unless_it_is_an_undecided_lost_edit() {
     let (earlier, latest) = diverge(&folder, &laptop, &phone);
     exchange(laptop.space(), phone.space());
 
-    assert!(phone.delete(&earlier).unwrap());
+    assert!(phone.delete(&latest).unwrap());
     assert!(listed(&phone).is_empty());
     let [lost] = phone.lost_edits().unwrap().try_into().unwrap();
     assert_eq!(lost.item().unwrap().unwrap().value, note(7));
     lost.dismiss().unwrap();
 
-    phone.put(&latest, &note(3)).unwrap();
-    assert!(phone.delete(&latest).unwrap());
-    assert_eq!(phone.space().record(&latest).unwrap(), None);
+    phone.put(&earlier, &note(3)).unwrap();
+    assert!(phone.delete(&earlier).unwrap());
+    assert_eq!(phone.space().record(&earlier).unwrap(), None);
     assert!(phone.lost_edits().unwrap().is_empty());
 }
 
@@ -213,7 +216,8 @@ fn twins_converge_in_any_order_of_arrival() {
         }
 
         let by_rank = |version: &&Version| (std::cmp::Reverse(version.seq()), version.id());
-        let winner = versions.iter().min_by_key(by_rank).unwrap().clone();
+        let latest_twin = versions.iter().filter(|version| version.key() == keys[1]);
+        let winner = latest_twin.min_by_key(by_rank).unwrap().clone();
         let expected = Vec::from_iter((!winner.deleted()).then(|| winner.id()));
         let shown = |replica: &Replica| -> Vec<_> {
             let records: Vec<Record> = replica.records(Some(NOTES));
