@@ -218,6 +218,35 @@ async fn a_space_without_access_is_reported_and_fails_nothing_else() {
 
 #[tokio::test]
 #[ignore = "needs the holdfast binary"]
+async fn a_reduction_waits_for_an_active_host_that_the_device_has_never_reached() {
+    for (has_left, flags) in [
+        (false, &["--force"][..]),
+        (false, &["--no-sync"]),
+        (true, &[]),
+    ] {
+        let mut group = Group::new().await;
+        for url in &group.urls {
+            run_ok(&group.bob, &["host", "use", url]).await;
+        }
+        run_ok(&group.bob, &["sync"]).await;
+        if has_left {
+            run_ok(&group.bob, &["host", "leave", &group.urls[1]]).await;
+        }
+        group.hosts[1].take().unwrap().kill();
+        let (phone, _) = group.recover_bob("phone", &group.urls[0]).await;
+
+        let command = ["role", "leave", "editor"];
+        if !has_left {
+            let error = run_err(&phone, &command).await;
+            assert!(error.contains("could not be read"), "{error}");
+        }
+        let output = run_ok(&phone, &[&command, flags].concat()).await;
+        assert!(output.contains("Confirmed by"), "{output}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs the holdfast binary"]
 async fn a_space_whose_host_is_down_fails_and_does_not_hide_the_others() {
     let mut group = Group::new().await;
     run_ok(&group.bob, &["found", "Own"]).await;

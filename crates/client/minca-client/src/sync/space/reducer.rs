@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use clock::UnixTime;
 use minca_access::{Event, Kind};
+use minca_hosting::status::Status;
+use minca_hosting::subscription::State;
 use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 
 use crate::account::{Claim, Spaces, nodes_to_dial};
-use crate::folder::entry::is_same_node;
+use crate::folder::entry::{has_same_pin, is_same_node};
 use crate::network::connection::ConnectionError;
-use crate::network::hosting::registry::is_carrier;
+use crate::network::hosting::registry::{is_carrier, list_hosts};
 use crate::replica::Replica;
 use crate::replica::mirrors::MirrorFailure;
 use crate::replica::protocol::SyncStatus;
@@ -129,6 +131,8 @@ pub(crate) struct Reducer<'a> {
     options: ReduceOptions,
     /// The node URLs of the hosts of which the replica has all versions.
     read_hosts: Vec<String>,
+    /// The node URLs of the account's active hosts that this device has never reached.
+    unreached_hosts: Vec<String>,
     obstacles: Vec<Obstacle>,
     written: Vec<Version>,
     /// The changes that had already taken the access away.
@@ -151,6 +155,7 @@ impl<'a> Reducer<'a> {
             replica,
             options,
             read_hosts: Vec::new(),
+            unreached_hosts: Vec::new(),
             obstacles: Vec::new(),
             written: Vec::new(),
             earlier: Vec::new(),
@@ -162,6 +167,7 @@ impl<'a> Reducer<'a> {
 
         // A mirror can name further keepers, and have the key that a host requires.
         replica.write(Replica::sync_mirrors)?;
+        reducer.unreached_hosts = reducer.find_unreached_hosts().await?;
         for url in reducer.hosts()? {
             let mut visit = Visit::new(transfers, replica, &url, pass_age);
             let download = Box::pin(visit.until(SyncStatus::has_all_versions));
@@ -195,7 +201,46 @@ impl<'a> Reducer<'a> {
 
     pub(crate) fn hosts(&self) -> Result<Vec<String>> {
         let entry = self.spaces.folder().space(self.replica.id())?;
-        self.replica.read(|replica| nodes_to_dial(&entry, replica))
+        let mut hosts = self
+            .replica
+            .read(|replica| nodes_to_dial(&entry, replica))?;
+        for node in &self.unreached_hosts {
+            if !includes_host(&hosts, node) {
+                hosts.push(node.clone());
+            }
+        }
+        Ok(hosts)
+    }
+
+    /// Finds the account's active hosts that the space does not list. A sync adds a host to the
+    /// spaces only once it has answered, but other devices may have written to it.
+    async fn find_unreached_hosts(&self) -> Result<Vec<String>> {
+        let listed = self.hosts()?;
+        let mut unreached = Vec::new();
+        for host in self.spaces.read_registry(list_hosts)? {
+            let Some(node) = host.node().filter(|node| !includes_host(&listed, node)) else {
+                continue;
+            };
+            if !host.is_carrying() {
+                continue;
+            }
+
+            // The subscription may have ended, or resumed, since the registry's status.
+            let client = host.client();
+            let asked = self
+                .options
+                .bound(self.transfers, Box::pin(client.status()));
+            let is_active = match asked.await {
+                Ok(Ok(response)) => is_in_service(&response.status),
+                _ => host
+                    .last_status()
+                    .is_some_and(|status| is_in_service(&status)),
+            };
+            if is_active {
+                unreached.push(node);
+            }
+        }
+        Ok(unreached)
     }
 
     /// Returns whether a host was read, or a mirror if the space has no host.
@@ -427,6 +472,17 @@ impl<'a> Reducer<'a> {
             result => result,
         }
     }
+}
+
+/// Returns whether `nodes` has the key or the address of `node`.
+fn includes_host(nodes: &[String], node: &str) -> bool {
+    let mut nodes = nodes.iter();
+    nodes.any(|known| has_same_pin(known, node) || is_same_node(known, node))
+}
+
+/// A host that retains a lapsed subscription's spaces still reports that it carries them.
+fn is_in_service(status: &Status) -> bool {
+    status.is_carrying && status.state != State::Lapsed
 }
 
 /// Returns whether the replica's history shows that its account has lost its membership.
