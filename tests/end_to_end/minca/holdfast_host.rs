@@ -8,7 +8,7 @@ use testkit::cluster::{Cluster, NodeId, Role};
 use testkit::port::{ReservedPort, reserve_port};
 use testkit::stripe_server::{SECRET_KEY, StripeServer, WEBHOOK_SECRET, deliver};
 
-use super::scenario;
+use super::{earlier_twin, scenario};
 use crate::support::prometheus::{ACTIVE_ALERTS, Prometheus};
 use crate::support::{BINARY, RunningHost, expect_success, holdfast, scrape_metrics};
 
@@ -90,7 +90,10 @@ impl Host {
                 host.kill();
             }
             "start" => host.start().await,
-            _ if let Some(account) = request.strip_prefix("allow ") => host.allow(account),
+            _ if let Some(admin) = request.strip_prefix("admin ") => host.admin(admin),
+            _ if let Some(twin) = request.strip_prefix("write-earlier-twin ") => {
+                earlier_twin::write(twin);
+            }
             _ => {
                 let checkout = request.strip_prefix("pay ").expect(request);
                 for event in stripe.complete(checkout).events {
@@ -174,11 +177,17 @@ impl Host {
         }
     }
 
-    fn allow(&self, account: &str) {
+    /// Runs `holdfast admin`. `request` is a JSON list of a file for the output, and the arguments.
+    fn admin(&self, request: &str) {
         let Host::Single { folder, .. } = self else {
             panic!("only a single host has a data folder");
         };
-        expect_success(holdfast(folder.path(), "admin allow").arg(account));
+        let words: Vec<String> = serde_json::from_str(request).unwrap();
+        let [file, command, arguments @ ..] = &words[..] else {
+            panic!("no command in {request}");
+        };
+        let mut admin = holdfast(folder.path(), &format!("admin {command}"));
+        std::fs::write(file, expect_success(admin.args(arguments))).unwrap();
     }
 
     fn metrics_addresses(&self) -> Vec<SocketAddr> {

@@ -1,5 +1,6 @@
 //! Runs Minca's real library, web app and host against this tree. The scenarios are in `tests/minca`.
 
+mod earlier_twin;
 mod holdfast_host;
 mod migration;
 mod reference_host;
@@ -20,7 +21,11 @@ macro_rules! scenarios {
 mod sqlite {
     use super::{Host, Pricing, Store};
 
-    scenarios!(Store::Sqlite, Pricing::Paid, [paying, paying_space]);
+    scenarios!(
+        Store::Sqlite,
+        Pricing::Paid,
+        [paying, paying_space, never_paying, paid_recovery]
+    );
     scenarios!(
         Store::Sqlite,
         Pricing::Free,
@@ -44,6 +49,10 @@ mod sqlite {
             app_joins,
             recovery_codes,
             data_folders,
+            storage_fault,
+            twins,
+            unreached_host,
+            moving,
         ]
     );
 }
@@ -53,7 +62,11 @@ mod web {
     use super::{Host, Pricing, Store};
 
     scenarios!(Store::Sqlite, Pricing::Free, [web_sharing]);
-    scenarios!(Store::Sqlite, Pricing::Paid, [web_paying]);
+    scenarios!(
+        Store::Sqlite,
+        Pricing::Paid,
+        [web_paying, web_paid_recovery]
+    );
     scenarios!(Store::Sqlite, Pricing::Private, [web_private_host]);
 }
 

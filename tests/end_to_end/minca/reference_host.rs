@@ -92,6 +92,11 @@ async fn recovery_codes() {
 }
 
 #[tokio::test]
+async fn storage_fault() {
+    check("storage_fault").await;
+}
+
+#[tokio::test]
 async fn workarounds() {
     check("workarounds").await;
 }

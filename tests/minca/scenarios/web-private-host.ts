@@ -10,7 +10,7 @@ export default (host: Host) =>
     await home.enterHost(host);
     await home.expectStanding("Off", "This host isn't taking new accounts");
 
-    await host.allow(await home.copyId());
+    await host.admin("allow", await home.copyId());
     await home.reload();
     await home.expectStanding("Online", "Free");
 

@@ -36,8 +36,8 @@ export class Device {
   }
 
   /** The first device of a new account, which has no subscription. */
-  static guest(host: Host): Promise<Device> {
-    return Device.#start(host, minca.seedToRecoveryCode(minca.generateSeed()), {});
+  static guest(host: Host, options: minca.Options = {}): Promise<Device> {
+    return Device.#start(host, minca.seedToRecoveryCode(minca.generateSeed()), options);
   }
 
   /** The first device of a new account, which subscribes to a free host. */
@@ -46,6 +46,11 @@ export class Device {
     const subscription = await device.node.hosting.use(host.url);
     assert.equal(subscription.status?.carrying, true, subscription.error);
     return device;
+  }
+
+  /** A new device that knows only the recovery code. */
+  static withCode(host: Host, code: string): Promise<Device> {
+    return Device.#start(host, code, {});
   }
 
   /** A new device that knows only the recovery code and the host's address. It opens `space`. */

@@ -1,5 +1,8 @@
 // The host under test, and what a scenario can ask the driver to do to it.
 
+import { mkdtempDisposableSync, readFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import process from "node:process";
 import { createInterface } from "node:readline";
 
@@ -31,14 +34,22 @@ export class Host {
     return request(`pay ${checkout}`);
   }
 
-  /** Runs `holdfast admin allow`. */
-  allow(account: string): Promise<void> {
-    return request(`allow ${account}`);
+  /** Runs `holdfast admin`, and returns its output. */
+  async admin(...words: string[]): Promise<string> {
+    using folder = mkdtempDisposableSync(join(tmpdir(), "holdfast-admin-"));
+    const output = join(folder.path, "output");
+    await request(`admin ${JSON.stringify([output, ...words])}`);
+    return readFileSync(output, "utf8");
   }
 
   /** Pays into a subscription's balance, without a checkout page from the host. */
   fund(subscription: string): Promise<void> {
     return request(`fund ${subscription}`);
+  }
+
+  /** Makes the `holdfast member` in `home` write at the key that sync version 8 has for the owned `key`. */
+  writeEarlierTwin(home: string, collection: string, key: string, body: object): Promise<void> {
+    return request(`write-earlier-twin ${JSON.stringify({ home, collection, key, body })}`);
   }
 
   /** Replaces `minca host` with Holdfast, at the same address. */

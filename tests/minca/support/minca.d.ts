@@ -4,14 +4,14 @@ declare module "@minca/core" {
   /** A value that the scenarios only pass back to the library. */
   type Opaque<Name> = { readonly opaque: Name };
 
-  export type Stores = Opaque<"stores">;
+  export type Stores = (path: string) => Promise<{ putVersion(version: object): Promise<void> }>;
   export type Body = Record<string, unknown>;
   export type FileRef = { hash: string; size: number };
   export type Link = { rel: string; to: string };
 
   export interface Options {
     stores?: Stores;
-    network?: { hosts?: string[] };
+    network?: { hosts?: string[]; nodes?: string[] };
     cache?: { collections: string[] };
     shallow?: boolean;
   }
@@ -46,6 +46,7 @@ declare module "@minca/core" {
     hosting: {
       use(url: string): Promise<Subscription>;
       list(): Promise<Subscription[]>;
+      stop(url: string): Promise<void>;
       pay(url: string, payment: Payment): Promise<{ checkout: string }>;
       space(space: string): Promise<Subscription[]>;
       payForSpace(space: string, url: string, payment: Payment): Promise<{ checkout: string }>;
@@ -56,6 +57,7 @@ declare module "@minca/core" {
       delete(space: string, key: string): Promise<void>;
       get(space: string, key: string): Promise<Item | null>;
       list(space: string, options?: { collection: string }): Promise<Item[]>;
+      onePerKey(space: string, collection: string, body: Body): Promise<string>;
       history(space: string, key: string): Promise<Item[]>;
       query(space: string, query: { collection: string }): Promise<{ records: Item[]; complete: boolean }>;
       contracts(space: string, key: string): Promise<{ passes: boolean | null } | null>;

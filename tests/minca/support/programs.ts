@@ -32,6 +32,7 @@ export class Machine {
 /** A device that uses `holdfast member`. */
 export class Member {
   readonly #machine = new Machine();
+  readonly home = this.#machine.home;
   /** The data folder. */
   readonly folder: string;
   readonly #variables: Record<string, string>;

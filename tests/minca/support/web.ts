@@ -1,6 +1,8 @@
 // What a user does and sees in the account home and in the web app.
 
 import assert from "node:assert/strict";
+import { readdirSync, readFileSync } from "node:fs";
+import { join, relative, sep } from "node:path";
 import { buffer } from "node:stream/consumers";
 import type { FrameLocator, Locator, Page } from "playwright-core";
 import { APP, HOME, newProfile } from "./chromium.ts";
@@ -20,6 +22,27 @@ function shows(area: Area, text: string | RegExp): Promise<void> {
 
 function clipboard(page: Page): Promise<string> {
   return page.evaluate(() => navigator.clipboard.readText());
+}
+
+/** No test can operate the browser's folder dialog, so the page gets a copy of `folder` in its private file system. */
+function offerFolder(page: Page, folder: string): Promise<void> {
+  const files = readdirSync(folder, { recursive: true, withFileTypes: true })
+    .filter((entry) => entry.isFile())
+    .map((entry) => join(entry.parentPath, entry.name))
+    .map((path) => ({ names: relative(folder, path).split(sep), base64: readFileSync(path, "base64") }));
+
+  return page.evaluate(async (files) => {
+    const copy = await (await navigator.storage.getDirectory()).getDirectoryHandle("pod", { create: true });
+    for (const { names, base64 } of files) {
+      let parent = copy;
+      for (const name of names.slice(0, -1)) parent = await parent.getDirectoryHandle(name, { create: true });
+      const file = await parent.getFileHandle(names[names.length - 1], { create: true });
+      const writer = await file.createWritable();
+      await writer.write(Uint8Array.fromBase64(base64));
+      await writer.close();
+    }
+    Object.assign(globalThis, { showDirectoryPicker: async () => copy });
+  }, files);
 }
 
 /** The account home, in a browser profile of its own. */
@@ -56,6 +79,18 @@ export class Home {
     return new Home(page, code).#choosePassword();
   }
 
+  /** Opens a copy of a data folder with *Open your pod*. */
+  static async openFolder(folder: string, code: string): Promise<Home> {
+    const page = await (await newProfile({ webrtc: true })).newPage();
+    await page.goto(HOME);
+    await offerFolder(page, folder);
+    await click(page, /^I already have one/);
+    await click(page, /^Open your pod/);
+    await page.getByRole("textbox", { name: "Recovery code" }).fill(code);
+    await click(page, "Continue");
+    return new Home(page, code).#choosePassword();
+  }
+
   async #choosePassword(): Promise<Home> {
     await click(this.#page, /^Password/);
     await this.#page.getByLabel("New password").fill(PASSWORD);
@@ -76,6 +111,11 @@ export class Home {
     const row = this.#page.locator("#hosting");
     await shows(row, label);
     await shows(row, line);
+  }
+
+  /** Waits until *Your copies* says that the host is online. */
+  expectCopyAt(host: Host): Promise<void> {
+    return shows(this.#page.getByRole("listitem").filter({ hasText: new URL(host.url).host }), "online now");
   }
 
   /** Pays in the dialog that a paid host opens, and on the checkout page of Stripe's stand-in. */
