@@ -231,6 +231,7 @@ async fn a_reduction_waits_for_an_active_host_that_the_device_has_never_reached(
         run_ok(&group.bob, &["sync"]).await;
         if has_left {
             run_ok(&group.bob, &["host", "leave", &group.urls[1]]).await;
+            run_ok(&group.bob, &["sync"]).await;
         }
         group.hosts[1].take().unwrap().kill();
         let (phone, _) = group.recover_bob("phone", &group.urls[0]).await;
