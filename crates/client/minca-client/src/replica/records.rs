@@ -176,9 +176,10 @@ impl Replica {
     /// store's caches.
     pub(super) fn update_record_index(&self) {
         let inputs = self.gatekeeper().withdrawal_inputs();
+        // An index from a build that chose the other twin has other conditions, and is rebuilt.
         let conditions = match self.unrescued_prefix {
-            Some(prefix) => format!("{inputs} except {prefix}"),
-            None => inputs.to_string(),
+            Some(prefix) => format!("latest twin, {inputs} except {prefix}"),
+            None => format!("latest twin, {inputs}"),
         };
         let watermark = self.store.watermark("records", conditions);
         let mut judged = watermark.get();
