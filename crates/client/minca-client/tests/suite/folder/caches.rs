@@ -23,7 +23,13 @@ fn execute(shared: &SharedFolder, statement: &str) {
 /// Makes `task` count as done under the conditions that `inputs` describes.
 fn set_conditions(shared: &SharedFolder, task: &str, inputs: &str) {
     let digest = ContentId::of(inputs.as_bytes());
-    let statement = format!("UPDATE watermarks SET conditions = '{digest}' WHERE task = '{task}'");
+    let rule = if task == "records" {
+        "latest twin, "
+    } else {
+        ""
+    };
+    let statement =
+        format!("UPDATE watermarks SET conditions = '{rule}{digest}' WHERE task = '{task}'");
     execute(shared, &statement);
 }
 
