@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use billing::customer::MAX_FREE_KEYS;
-use billing::standing::Standing;
+use billing::statement::Statement;
 use billing::subscription::{Subscription, applicant_key};
-use control_plane::wording::FormatNumber;
+use control_plane::wording::{FormatMoney, FormatNumber};
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 use store::{DecisionKey, SpaceCondition, SpaceReferences, SuspensionTarget};
@@ -99,14 +99,17 @@ impl Admin {
     ) -> Result<DiagnosisView, AdminError> {
         let service = self.service()?;
         let now = service.time().subscription_time().await?;
-        let standing = service.standings().without_quote(subscription, now).await?;
-        let spaces = self.space_states(subscription, &standing, details).await?;
+        let statement = service
+            .statements()
+            .without_quote(subscription, now)
+            .await?;
+        let spaces = self.space_states(subscription, &statement, details).await?;
         let status = (self.check_status)().await;
         let cluster = ClusterView::from(&self.store.cluster_snapshot().await?);
 
         let mut findings = host_findings(&status, &cluster);
         findings.extend(self.suspension_findings(subscription).await?);
-        findings.extend(service_finding(&standing, details));
+        findings.extend(service_finding(&statement, details));
         findings.extend(payment_findings(details));
         let remarks = details.subscription.remarks.iter();
         findings.extend(remarks.map(|text| FindingView::new(Severity::Warning, text)));
@@ -114,7 +117,7 @@ impl Admin {
         findings.extend(space_findings(&spaces));
         findings.extend(limit_findings(details));
         findings.extend(activity_finding(&spaces, (self.clock)()));
-        if let Some(cause) = standing.describe_obstacle(u64::date) {
+        if let Some(cause) = statement.describe_obstacle(u64::date) {
             findings = merge_findings(findings, &cause);
         }
         if let Some(text) = self.stale_warning(&subscription.id).await? {
@@ -135,7 +138,7 @@ impl Admin {
             findings.push(FindingView::new(Severity::Normal, text));
         }
 
-        findings.extend(self.pool_finding(subscription).await?);
+        findings.extend(customer_finding(subscription, &statement));
         findings.sort_by_key(|finding| finding.severity);
         Ok(DiagnosisView { findings, spaces })
     }
@@ -170,30 +173,6 @@ impl Admin {
         Ok(Some(FindingView::new(Severity::Blocking, text)))
     }
 
-    /// Names the other subscriptions that have attached the same carry space, and the payer.
-    async fn pool_finding(
-        &self,
-        subscription: &Subscription,
-    ) -> Result<Option<FindingView>, AdminError> {
-        let (Some(carry), Some(pool)) = (&subscription.carry, subscription.lifecycle.pool) else {
-            return Ok(None);
-        };
-        let members = self.store.subscriptions_for(&carry.space).await?;
-        let others: Vec<String> = members
-            .iter()
-            .filter(|member| member.id != subscription.id)
-            .take(MAX_FREE_KEYS)
-            .map(|member| member.id.to_string())
-            .collect();
-        let text = format!(
-            "The same carry space is also attached to {}, as after a recovery. The balances pay for \
-             it in turn. Its size, charges and limits now count only for {}.",
-            others.join(" and "),
-            pool.payer
-        );
-        Ok((!others.is_empty()).then(|| FindingView::new(Severity::Normal, text)))
-    }
-
     /// Reports that the account behind a subscription without a carry space waits for approval.
     async fn admission_finding(
         &self,
@@ -225,7 +204,7 @@ impl Admin {
     async fn space_states(
         &self,
         subscription: &Subscription,
-        standing: &Standing,
+        statement: &Statement,
         details: &SubscriptionDetails,
     ) -> Result<Vec<SpaceStateView>, AdminError> {
         let Some(usage) = &details.usage else {
@@ -253,7 +232,7 @@ impl Admin {
 
         let mut states = Vec::new();
         for (space, id) in listed.into_iter().zip(&ids) {
-            let mut state = space_state(subscription, standing, space, conditions.get(id));
+            let mut state = space_state(subscription, statement, space, conditions.get(id));
             if let Some(message) = too_large.get(id) {
                 "too large".clone_into(&mut state.state);
                 state.reason = Some(format!("Limit: {message}."));
@@ -337,7 +316,7 @@ pub(super) fn describe_outages(cluster: &ClusterView) -> Vec<String> {
 /// host stores nothing of the space.
 fn space_state(
     subscription: &Subscription,
-    standing: &Standing,
+    statement: &Statement,
     usage: &SpaceUsageView,
     condition: Option<&SpaceCondition>,
 ) -> SpaceStateView {
@@ -351,7 +330,7 @@ fn space_state(
         ..SpaceReferences::default()
     };
     let (state, reason) = describe_state(&references, &facts);
-    let obstacle = usage.state.obstacle(standing);
+    let obstacle = usage.state.obstacle(statement);
 
     let (mut severity, mut reason) = if references.is_suspended || facts.is_deleting {
         (Severity::Blocking, Some(reason.to_owned()))
@@ -414,8 +393,8 @@ fn merge_findings(findings: Vec<FindingView>, cause: &str) -> Vec<FindingView> {
 }
 
 /// Says why the subscription is not in service, is about to lapse, or has nothing to host.
-fn service_finding(standing: &Standing, details: &SubscriptionDetails) -> Option<FindingView> {
-    let severity = if standing.is_in_service() {
+fn service_finding(statement: &Statement, details: &SubscriptionDetails) -> Option<FindingView> {
+    let severity = if statement.is_in_service() {
         Severity::Warning
     } else {
         Severity::Blocking
@@ -427,9 +406,26 @@ fn service_finding(standing: &Standing, details: &SubscriptionDetails) -> Option
     let empty =
         "No app has asked the host to keep a space yet. The user should open the app while online.";
 
-    let text = standing.describe_for_staff(u64::date);
+    let text = statement.describe_for_staff(u64::date);
     let text = text.or(is_empty.then(|| empty.to_owned()))?;
     Some(FindingView::new(severity, text))
+}
+
+/// Names the other keys of the subscription's customer, their balance and the payer.
+fn customer_finding(subscription: &Subscription, statement: &Statement) -> Option<FindingView> {
+    let keys = statement.payments.keys.iter();
+    let others = keys.filter(|key| key.id != subscription.id);
+    let others = others.take(MAX_FREE_KEYS);
+    let others: Vec<String> = others.map(|key| key.id.to_string()).collect();
+    let text = format!(
+        "The same carry space is also attached to {}, as after a recovery. They are one customer, \
+         whose balances pay in turn, and the subscriber is shown {}. Its size, charges and limits \
+         now count only for {}.",
+        others.join(" and "),
+        statement.balance.micros().dollars(2),
+        subscription.payer()
+    );
+    (!others.is_empty()).then(|| FindingView::new(Severity::Normal, text))
 }
 
 fn payment_findings(details: &SubscriptionDetails) -> impl Iterator<Item = FindingView> {

@@ -1,5 +1,6 @@
-//! Erases a subscription at its user's request, after a preview.
+//! Erases a customer's subscriptions at its request, after a preview.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::extract::Path;
@@ -31,11 +32,11 @@ const NOT_ASKED_SUFFIX: &str = "-unasked";
 /// What the erasure of a subscription deletes and keeps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ErasureView {
-    /// The id of the subscription that is deleted, as a list of one.
+    /// The ids of the subscriptions that are deleted: every key of the customer.
     pub subscriptions: Vec<String>,
     /// The account that the subscription names, if any. This is no proof of who the subscriber is.
     pub accounts: Vec<String>,
-    /// The reminder addresses that are removed.
+    /// The reminder addresses that are removed, of all those keys.
     pub addresses: Vec<String>,
     /// The number of monthly payments that are cancelled.
     pub monthly_payments: u64,
@@ -65,8 +66,8 @@ pub struct ErasureRequest {
     pub confirmation: String,
 }
 
-/// Shows what erasing a subscription would delete. `id` is anything that the search resolves to one
-/// subscription.
+/// Shows what erasing a customer would delete. `id` is anything that the search resolves to keys of
+/// one customer.
 #[utoipa::path(
     get,
     path = "/admin/subscriptions/{id}/erasure",
@@ -80,7 +81,7 @@ pub(super) async fn preview_erasure(
     Ok(Json(view))
 }
 
-/// Erases a subscription for good, unless it has changed since the preview. Its spaces are deleted
+/// Erases every key of a customer, unless it has changed since the preview. Its spaces are deleted
 /// in the background.
 #[utoipa::path(
     post,
@@ -139,6 +140,25 @@ pub(super) async fn erase(
     Ok(Json(view))
 }
 
+/// Warns that an erasure concerns `count` keys, if there are several.
+fn describe_keys(count: usize, without_address: &[String]) -> Vec<String> {
+    if count < 2 {
+        return Vec::new();
+    }
+
+    let mut warnings = vec![format!(
+        "The customer has {count} keys, and anyone with the invite to its carry space can add one. \
+         Write to the addresses of every key first."
+    )];
+    warnings.extend(without_address.iter().map(|id| {
+        format!(
+            "The key {id} has no address, so its holder cannot object. Ask the user to remove this \
+             host in the app, and check that this key has left."
+        )
+    }));
+    warnings
+}
+
 fn is_empty(plan: &ErasurePlan) -> bool {
     plan.subscriptions.is_empty() && plan.recipients.is_empty() && plan.spaces.is_empty()
 }
@@ -150,9 +170,12 @@ impl Admin {
     ) -> Result<(DeletionPermit, ErasurePlan, ErasureView), AdminError> {
         let service = self.service()?;
         let permit = self.store.permit(Deletion::Erasure).await??;
-        let id = self.resolve(text).await?;
+        let id = self.resolve_customer(text).await?;
 
-        let has_asked = Box::pin(service.payments().find_new_renewals(&id)).await?;
+        let mut has_asked = true;
+        for key in self.keys_of(&id).await? {
+            has_asked &= Box::pin(service.payments().find_new_renewals(&key)).await?;
+        }
         let mut plan = self.store.plan_erasure(&[id]).await?;
         for id in &plan.ids {
             self.store.permit(Purpose::UseSubscription(*id)).await??;
@@ -188,10 +211,21 @@ impl Admin {
             confirmation: plan.fingerprint().to_string(),
         };
 
+        view.accounts.dedup();
+        let mut without_address = Vec::new();
         for id in &plan.ids {
-            view.addresses.extend(service.addresses_of(id).await?);
+            let addresses = service.addresses_of(id).await?;
+            if addresses.is_empty() {
+                without_address.push(id.to_string());
+            }
+            view.addresses.extend(addresses);
         }
-        view.warnings = self.erasure_warnings(&plan, &view.addresses).await?;
+        view.addresses.sort_unstable();
+        view.addresses.dedup();
+
+        view.warnings = describe_keys(plan.ids.len(), &without_address);
+        view.warnings
+            .extend(self.erasure_warnings(&plan, &view.addresses).await?);
         if !has_asked {
             view.warnings.insert(0, STRIPE_NOT_ASKED.to_owned());
             view.confirmation.push_str(NOT_ASKED_SUFFIX);
@@ -268,8 +302,12 @@ impl Admin {
                 .micros();
             if balance > 0 {
                 let balance = balance.dollars(2);
+                let owner = match plan.ids.len() {
+                    1 => String::new(),
+                    _ => format!(" in {}", subscription.id),
+                };
                 warnings.push(format!(
-                    "The balance of {balance} is not refunded automatically."
+                    "The balance of {balance}{owner} is not refunded automatically."
                 ));
             }
 
@@ -324,6 +362,8 @@ impl Admin {
             "A file that no device has downloaded is lost for good. Offer the user an export first.",
             "The ledger and the audit log remain.",
         ].map(str::to_owned));
+        let mut seen = BTreeSet::new();
+        warnings.retain(|warning| seen.insert(warning.clone()));
         Ok(warnings)
     }
 }

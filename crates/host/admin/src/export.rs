@@ -57,7 +57,7 @@ pub(super) struct ExportQuery {
     allow_incomplete: bool,
 }
 
-/// Streams a tar archive of one subscription, with its spaces, ledger and reminder addresses. `id`
+/// Streams a tar archive of a customer's spaces and ledgers, with one key's reminder addresses. `id`
 /// is as for an erasure. The response is aborted if the export fails or is incomplete, and the
 /// audit log has the cause.
 #[utoipa::path(
@@ -72,8 +72,7 @@ pub(super) async fn export_account(
     Query(query): Query<ExportQuery>,
 ) -> Result<Response, AdminError> {
     admin.store.permit(Purpose::ReportAccount).await??;
-    let id = admin.resolve(&id).await?;
-    admin.store.permit(Purpose::UseSubscription(id)).await??;
+    let id = admin.resolve_customer(&id).await?;
     let (spaces, description) = admin.describe_account(&id).await?;
     let event = AuditEvent::new("export").target(id);
     stream_archive(admin, event, "account", spaces, description, query).await
@@ -180,21 +179,34 @@ struct SpaceSelection {
 }
 
 impl Admin {
-    /// Returns the spaces to export, and a JSON description of the subscription. The description
-    /// lists the spaces that are left out because the subscriber cannot read them.
+    /// Returns the spaces to export, and a JSON description of each key of the customer of `id`. A
+    /// description lists the spaces that are left out because the subscriber cannot read them.
     async fn describe_account(
         &self,
         id: &SubscriptionId,
     ) -> Result<(BTreeSet<ContentId>, Vec<Value>), AdminError> {
+        let keys = self.keys_of(id).await?;
+        for key in &keys {
+            self.store.permit(Purpose::UseSubscription(*key)).await??;
+        }
         let subscription = self.require_subscription(id).await?;
         let selection = self.select_spaces(&subscription).await?;
-        let description = json!({
-            "details": self.details(id).await?,
-            "ledger": self.statement(id, None, usize::MAX).await?,
-            "reminder_addresses": self.service()?.addresses_of(id).await?,
-            "unreadable_spaces": selection.unreadable,
-        });
-        Ok((selection.readable.into_iter().collect(), vec![description]))
+
+        let mut descriptions = Vec::new();
+        for key in &keys {
+            // The holder of one key never learns the addresses of another.
+            let mut addresses = None;
+            if key == id {
+                addresses = Some(self.service()?.addresses_of(key).await?);
+            }
+            descriptions.push(json!({
+                "details": self.details(key).await?,
+                "ledger": self.statement(key, None, usize::MAX).await?,
+                "reminder_addresses": addresses,
+                "unreadable_spaces": selection.unreadable,
+            }));
+        }
+        Ok((selection.readable.into_iter().collect(), descriptions))
     }
 
     /// Divides a subscription's spaces by whether the subscriber could read them through sync.

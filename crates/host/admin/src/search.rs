@@ -244,6 +244,41 @@ impl Admin {
     /// # Errors
     /// The identifier matches nothing, or several subscriptions.
     pub(super) async fn resolve(&self, text: &str) -> Result<SubscriptionId, AdminError> {
+        let ids = self.matches(text).await?;
+        match ids[..] {
+            [only] => Ok(only),
+            _ => Err(ambiguous(&ids)),
+        }
+    }
+
+    /// Like [`Admin::resolve`], but `text` may match several keys of one customer.
+    pub(super) async fn resolve_customer(&self, text: &str) -> Result<SubscriptionId, AdminError> {
+        let ids = self.matches(text).await?;
+        if let Some(first) = ids.first() {
+            let keys = self.keys_of(first).await?;
+            if ids.iter().all(|id| keys.contains(id)) {
+                return Ok(*first);
+            }
+        }
+        Err(ambiguous(&ids))
+    }
+
+    /// Returns `id`, and then the other keys of its customer.
+    pub(super) async fn keys_of(
+        &self,
+        id: &SubscriptionId,
+    ) -> Result<Vec<SubscriptionId>, AdminError> {
+        let mut keys = vec![*id];
+        let found = self.store.subscription(id).await?;
+        if let Some(carry) = found.and_then(|found| found.carry) {
+            let stored = self.store.subscriptions_for(&carry.space).await?;
+            keys.extend(stored.iter().map(|key| key.id).filter(|key| key != id));
+        }
+        Ok(keys)
+    }
+
+    /// Returns the subscriptions that `text` may mean, which are at least one.
+    async fn matches(&self, text: &str) -> Result<Vec<SubscriptionId>, AdminError> {
         self.service()?;
         let text = text.trim();
         let text = text.strip_prefix(SUBSCRIPTION_PREFIX).unwrap_or(text);
@@ -259,25 +294,20 @@ impl Admin {
                 [id @ SubscriptionId::Space(_)] => Err(AdminError::conflict(format!(
                     "this belongs to the subscription of a shared space: name it as {id}"
                 ))),
-                [id] => Ok(id),
-                _ => Err(ambiguous(&ids)),
+                _ => Ok(ids),
             };
         };
 
         let SubscriptionId::Account(did) = &id else {
-            return Ok(id);
+            return Ok(vec![id]);
         };
         if self.store.subscription_revision(&id).await?.is_some() {
-            return Ok(id);
+            return Ok(vec![id]);
         }
 
         let subscriptions = self.store.subscriptions_of(did).await?;
         let ids: Vec<_> = subscriptions.iter().map(|found| found.id).collect();
-        match ids[..] {
-            [] => Ok(id),
-            [only] => Ok(only),
-            _ => Err(ambiguous(&ids)),
-        }
+        Ok(if ids.is_empty() { vec![id] } else { ids })
     }
 
     async fn by_address_or_payment(&self, text: &str) -> Result<Vec<SubscriptionId>, AdminError> {

@@ -345,11 +345,11 @@ impl Admin {
             state = found.map_or(state, |usage| usage.state);
         }
 
-        let standings = service.standings();
-        let standing = standings
+        let statements = service.statements();
+        let statement = statements
             .without_quote(&subscription, (self.clock)())
             .await?;
-        Ok(state.obstacle(&standing))
+        Ok(state.obstacle(&statement))
     }
 
     /// Says why the host does not serve `space`, if it knows the space and does not.

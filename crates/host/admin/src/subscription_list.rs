@@ -1,4 +1,4 @@
-//! Lists subscriptions by their standing. Each filter starts from an index that has its matches, so
+//! Lists subscriptions by their statement. Each filter starts from an index that has its matches, so
 //! that a rare state does not read every subscription.
 
 use std::collections::BTreeSet;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::extract::Query;
 use axum::{Extension, Json};
 use billing::ledger::LedgerState;
-use billing::standing::ServiceState;
+use billing::statement::ServiceState;
 use billing::subscription::Subscription;
 use minca_hosting::billing::Money;
 use minca_hosting::subscription::{State, SubscriptionId};
@@ -179,13 +179,13 @@ impl Admin {
         filter: Filter,
         now: u64,
     ) -> Result<bool, AdminError> {
-        let standings = self.service()?.standings();
-        let standing = || Box::pin(standings.without_quote(subscription, now));
+        let statements = self.service()?.statements();
+        let statement = || Box::pin(statements.without_quote(subscription, now));
 
         Ok(match filter {
             Filter::All => true,
-            Filter::State(state) => standing().await?.state == state,
-            Filter::DeletionDate => standing().await?.delete_at().is_some(),
+            Filter::State(state) => statement().await?.state == state,
+            Filter::DeletionDate => statement().await?.delete_at().is_some(),
             Filter::UnusedBalance => {
                 subscription.ledger.balance().amount(now) > Money::ZERO
                     && subscription.data_deleted_at().is_some()

@@ -1,7 +1,7 @@
 //! The admin API's representations of a subscription.
 
 use billing::quota::{BlockingLimit, QuotaReport};
-use billing::standing::{ServiceState, Standing};
+use billing::statement::{ServiceState, Statement};
 use billing::subscription::{Renewal, Subscription};
 use billing::usage::PassState;
 use control_plane::billing::SubscriptionService;
@@ -32,9 +32,14 @@ pub struct SubscriptionView {
     /// seconds since 1970, or 0. The balance does not count in the states `left`, `stopped` and
     /// `suspended`, and neither counts in `deleted`.
     pub paid_until: u64,
-    /// The balance in millionths of a dollar, negative if overdrawn; null on a host without prices.
+    /// The balance of its own ledger in millionths of a dollar, negative if overdrawn; null on a host
+    /// without prices.
     pub balance: Option<i64>,
-    /// The cost of one day in millionths of a dollar; null on a host without prices.
+    /// The balance that the subscriber is shown, if its customer has several keys: the sum of those
+    /// that share their money.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub customer_balance: Option<i64>,
+    /// Its customer's cost of one day in millionths of a dollar; null on a host without prices.
     pub daily_rate: Option<i64>,
     /// The creation time, in seconds since 1970.
     pub created_at: u64,
@@ -50,7 +55,7 @@ pub struct SubscriptionView {
     pub carry_space: Option<String>,
     /// Whether a monthly payment is set up and has not failed.
     pub renews: bool,
-    /// Its monthly payments at the payment provider, oldest first.
+    /// The monthly payments to any key of its customer, oldest first.
     pub monthly_payments: Vec<MonthlyPaymentView>,
     /// By how much the balance is overdrawn, in millionths of a dollar; null if it is not.
     pub debt: Option<i64>,
@@ -135,50 +140,49 @@ impl SubscriptionView {
         now: u64,
     ) -> Result<SubscriptionView, StoreError> {
         let policy = &*service.policy();
-        let standing = service.standings().of(subscription, now).await?;
+        let statement = service.statements().of(subscription, now).await?;
         let carry = subscription.carry.as_ref();
         let balance = policy.pricing.map(|_| subscription.ledger.balance());
         let if_positive = |amount: Money| Some(amount.micros()).filter(|micros| *micros > 0);
-        let owed = if_positive(standing.owed());
+        let owed = if_positive(statement.owed());
+        let monthly = statement.payments.monthly.iter();
         let view = |StatedNotice { notice, spaces }: &StatedNotice| NoticeView {
             cause: notice.cause.as_str().to_owned(),
             ends_at: notice.ends_at,
             delete_at: notice.delete_at,
-            kept_by_others: standing.kept_by_others.contains(notice),
-            text: standing.describe_notice_for_staff(notice, u64::date),
+            kept_by_others: statement.kept_by_others.contains(notice),
+            text: statement.describe_notice_for_staff(notice, u64::date),
             spaces: spaces.iter().map(ToString::to_string).collect(),
         };
 
         Ok(SubscriptionView {
             id: subscription.id.to_string(),
-            state: standing.state.as_str().to_owned(),
+            state: statement.state.as_str().to_owned(),
             payment_state: subscription.state(policy, now).as_str().to_owned(),
             plan: subscription
                 .plan(policy, now)
                 .map(|plan| plan.as_str().to_owned()),
-            paid_until: standing.paid_until,
+            paid_until: statement.paid_until,
             balance: balance.map(|balance| balance.amount(now).micros()),
-            daily_rate: balance.map(|_| standing.daily_rate.micros()),
+            customer_balance: balance
+                .filter(|_| statement.payments.keys.len() > 1)
+                .map(|_| statement.balance.micros()),
+            daily_rate: balance.map(|_| statement.daily_rate.micros()),
             created_at: subscription.created_at,
             bytes: None,
             quota: subscription.quota(policy, now),
             has_custom_quota: subscription.quota.is_some(),
             account: carry.map(|carry| carry.account.to_string()),
             carry_space: carry.map(|carry| carry.space.to_string()),
-            renews: subscription.lifecycle.renews(),
-            monthly_payments: subscription
-                .lifecycle
-                .renewals
-                .iter()
-                .map(Into::into)
-                .collect(),
-            debt: if_positive(standing.debt),
-            quote: standing.amount_due.and(owed),
+            renews: statement.payments.monthly_total() > Money::ZERO,
+            monthly_payments: monthly.map(|payment| (&payment.renewal).into()).collect(),
+            debt: if_positive(statement.debt),
+            quote: statement.amount_due.and(owed),
             owed,
-            offline_at: standing.offline_at(),
-            delete_at: standing.delete_at(),
-            notices: standing.notices.iter().map(view).collect(),
-            remarks: remarks(subscription, &standing, now),
+            offline_at: statement.offline_at(),
+            delete_at: statement.delete_at(),
+            notices: statement.notices.iter().map(view).collect(),
+            remarks: remarks(subscription, &statement, now),
             cursor: None,
         })
     }
@@ -206,31 +210,32 @@ pub(super) fn describe_charges_in_grant(
         "The balance is still charged during the granted period. To give away service, add a credit.")
 }
 
-fn remarks(subscription: &Subscription, standing: &Standing, now: u64) -> Vec<String> {
+fn remarks(subscription: &Subscription, statement: &Statement, now: u64) -> Vec<String> {
     let mut remarks = Vec::new();
     let balance = subscription.ledger.balance().amount(now).micros();
-    if standing.state == ServiceState::Deleted && balance > 0 {
+    if statement.state == ServiceState::Deleted && balance > 0 {
         remarks.push(format!("The balance of {} stays usable if the user returns. Refund it if your terms promise that.", balance.dollars(2)));
     }
-    remarks.extend(standing.describe_deleted_spaces());
+    remarks.extend(statement.describe_deleted_spaces());
     remarks.extend(describe_charges_in_grant(subscription, now).map(str::to_owned));
 
-    if standing.pending > Money::ZERO {
-        let amount = standing.pending;
+    let payments = &statement.payments;
+    if payments.pending > Money::ZERO {
+        let amount = payments.pending;
         remarks.push(format!("A payment of ${amount} is on its way."));
     }
-    if let Some(failure) = subscription.lifecycle.failed_payment(now) {
+    if let Some(failure) = &payments.failed {
         remarks.push(format!(
             "A payment of ${} failed on {}.",
             failure.amount,
             failure.at.date()
         ));
     }
-    for renewal in &subscription.lifecycle.renewals {
-        if subscription.must_cancel(renewal) {
+    for payment in &payments.monthly {
+        if payment.is_cancelling {
             remarks.push(format!(
                 "The monthly payment {} is not cancelled yet, and may still be collected.",
-                renewal.id
+                payment.renewal.id
             ));
         }
     }
@@ -341,11 +346,11 @@ impl QuotaState {
         }
     }
 
-    /// Says why a subscription with `standing` does not host a space in this state, if it does not.
-    pub(super) fn obstacle(self, standing: &Standing) -> Option<String> {
+    /// Says why a subscription with `statement` does not host a space in this state, if it does not.
+    pub(super) fn obstacle(self, statement: &Statement) -> Option<String> {
         let is_own = !matches!(self, QuotaState::Hosted | QuotaState::Suspended);
         let own = is_own.then(|| format!("For this subscription it is {}.", self.describe()));
-        standing.describe_obstacle(u64::date).or(own)
+        statement.describe_obstacle(u64::date).or(own)
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::extract::{Path, Query};
 use axum::{Extension, Json};
 use billing::policy::Policy;
+use billing::statement::Payments;
 use billing::subscription::Subscription;
 use control_plane::billing::{CANNOT_CANCEL, Period, ReconcileReport};
 use control_plane::jobs::{Sweep, SweepReport};
@@ -339,12 +340,12 @@ impl Admin {
 
         // A pass keeps its size after its space is deleted.
         let service = self.service()?;
-        let standing = service
-            .standings()
+        let statement = service
+            .statements()
             .without_quote(subscription, (self.clock)())
             .await?;
         for space in &mut view.spaces {
-            if standing
+            if statement
                 .deleted_spaces
                 .contains(&parse_space(&space.space)?)
             {
@@ -393,6 +394,14 @@ impl Admin {
         self.details(&self.resolve(id).await?).await.map(Json)
     }
 
+    /// Returns the keys and the monthly payments of the customer of `id`.
+    pub(super) async fn payments_of(&self, id: &SubscriptionId) -> Result<Payments, AdminError> {
+        let subscription = self.require_subscription(id).await?;
+        let statements = self.service()?.statements();
+        let statement = statements.without_quote(&subscription, (self.clock)());
+        Ok(statement.await?.payments)
+    }
+
     pub(super) async fn cancel_monthly_payment(
         self: &Arc<Self>,
         id: SubscriptionId,
@@ -400,12 +409,16 @@ impl Admin {
         only_forget: bool,
     ) -> Result<SubscriptionView, AdminError> {
         let service = Arc::clone(self.service()?);
-        let renewals = self.require_subscription(&id).await?.lifecycle.renewals;
-        if renewals.iter().all(|renewal| renewal.id != payment) {
+        let Some(key) = self
+            .payments_of(&id)
+            .await?
+            .find(&payment)
+            .map(|found| found.key)
+        else {
             return Err(AdminError::not_found(
                 "the subscription has no such monthly payment; it may be cancelled already",
             ));
-        }
+        };
         if service.provider().is_none() && !only_forget {
             return Err(AdminError::conflict(CANNOT_CANCEL));
         }
@@ -423,20 +436,20 @@ impl Admin {
         } else {
             "cancel-payment"
         })
-        .target(id)
+        .target(key)
         .detail(&payment);
         let admin = Arc::clone(self);
         let cancelled = self.audited(event, async move {
             let payments = service.payments();
             if only_forget {
-                payments.forget_renewal(&id, &payment).await?;
+                payments.forget_renewal(&key, &payment).await?;
             } else {
                 payments
-                    .cancel_renewal(&id, &payment)
+                    .cancel_renewal(&key, &payment)
                     .await
                     .map_err(AdminError::unavailable)?;
             }
-            service.reviewer().review_now(&id).await?;
+            service.reviewer().review_now(&key).await?;
             let subscription = admin.require_subscription(&id).await?;
             Ok(SubscriptionView::load(&service, &subscription, (admin.clock)()).await?)
         });

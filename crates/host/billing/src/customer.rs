@@ -9,7 +9,7 @@ use minca_hosting::subscription::SubscriptionId;
 
 use crate::policy::Policy;
 use crate::quota::Limits;
-use crate::subscription::{Pool, Subscription};
+use crate::subscription::{Action, Debit, Pool, Renewal, Subscription};
 
 /// A key joins a customer that has fewer keys than this without paying or signing up. Each key costs
 /// rows and reviews, so further ones count as new subscribers.
@@ -59,8 +59,53 @@ impl<'a> Customer<'a> {
     pub fn dates(&self, policy: &Policy) -> Option<Pool> {
         let payer = self.keys.first()?.id;
         let mut served = self.keys.clone();
-        served.retain(|key| key.is_served());
-        Some(policy.schedule().pool(payer, &served, self.now))
+        served.retain(|key| key.is_served() || key.is_readmitted(policy));
+        let disputes = self.keys.iter().filter_map(|key| key.ledger.disputed_at());
+        Some(Pool {
+            disputed_at: disputes.max(),
+            ..policy.schedule().pool(payer, &served, self.now)
+        })
+    }
+
+    /// Whether `key` has left, while other keys keep all the data in service.
+    pub(crate) fn continues_without(&self, key: &Subscription, policy: &Policy) -> bool {
+        if key.lifecycle.left_at.is_none() || policy.schedule().has_ended(self.now) {
+            return false;
+        }
+        // Their stored dates may still count the money of `key`.
+        let served = self.others(key.id).filter(|other| other.is_served());
+        let dates = Customer::new(served, self.now).dates(policy);
+        dates.is_some_and(|dates| dates.projection.lapses_at.is_none_or(|at| at > self.now))
+    }
+
+    /// The monthly payments of all keys, oldest first, each with its key.
+    pub fn renewals(&self) -> Vec<(&'a Subscription, &'a Renewal)> {
+        let mut renewals = Vec::new();
+        for &key in &self.keys {
+            renewals.extend(key.lifecycle.renewals.iter().map(|renewal| (key, renewal)));
+        }
+        renewals.sort_by_key(|(key, renewal)| (renewal.started_at, key.id));
+        renewals
+    }
+
+    /// The single payment to any key that has failed last, if that is still news.
+    pub(crate) fn failed_payment(&self) -> Option<&'a Debit> {
+        let keys = self.keys.iter();
+        let failures = keys.filter_map(|key| key.lifecycle.failed_payment(self.now));
+        failures.max_by_key(|failure| failure.at)
+    }
+
+    /// The recent actions that concern the addresses of `key`. Each key has its own record of the
+    /// keys that have joined it.
+    pub(crate) fn actions(&self, key: &'a Subscription) -> Vec<&'a Action> {
+        let others = self.others(key.id);
+        let shared = others
+            .flat_map(|other| other.lifecycle.completed_actions(self.now))
+            .filter(|action| !action.is_new_key && action.at >= key.created_at);
+        let own = key.lifecycle.completed_actions(self.now);
+        let mut actions: Vec<_> = own.chain(shared).collect();
+        actions.sort_by_key(|action| (action.at, action.key()));
+        actions
     }
 
     /// The dates that the key `id` gets from the others by attaching this customer's carry space.

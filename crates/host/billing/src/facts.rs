@@ -17,6 +17,7 @@ use crate::quota::Limits;
 use crate::reminder::Progress;
 use crate::shared_policy::Snapshot;
 use crate::shared_space_limit::SharedSpaceLimit;
+use crate::space_service::SpaceService;
 use crate::subscription::Subscription;
 use crate::time::Clocks;
 use crate::usage::{OfflineSpace, Usage};
@@ -57,6 +58,12 @@ pub enum Need {
     IsUsable,
     /// [`Facts::may_charge_less`].
     MayChargeLess(SubscriptionId),
+    /// [`Facts::is_online`].
+    AreOnline(Vec<ContentId>),
+    /// [`Facts::is_settled`].
+    IsSettled(String),
+    /// [`Facts::space_service`].
+    SpaceService(ContentId),
 }
 
 /// The facts that have been read so far. A field that is `None`, or lacks an entry, is still unread.
@@ -99,6 +106,12 @@ pub struct Facts {
     pub is_usable: Option<bool>,
     /// Whether all of a key's spaces are restored, so that a smaller size is real.
     pub may_charge_less: BTreeMap<SubscriptionId, bool>,
+    /// Whether any subscription hosts a space, by the space's id.
+    pub is_online: BTreeMap<ContentId, bool>,
+    /// Whether a ledger has the payment of a debit, by the debit's id.
+    pub is_settled: BTreeMap<String, bool>,
+    /// How its space is hosted, if it is a space's own subscription.
+    pub space_service: Option<SpaceService>,
 }
 
 /// A customer's usage, and the limits that apply to it.
@@ -137,6 +150,9 @@ impl Facts {
             addresses: None,
             is_usable: None,
             may_charge_less: BTreeMap::new(),
+            is_online: BTreeMap::new(),
+            is_settled: BTreeMap::new(),
+            space_service: None,
         }
     }
 
@@ -156,13 +172,18 @@ impl Facts {
         Ok(Customer::of(key, self.stored_keys(key)?, self.clocks.now))
     }
 
+    /// The usage of the customer of `key`.
+    pub(crate) fn usage_of(&self, key: &Subscription) -> Known<&Usage> {
+        match key.referrer_id() {
+            Some(referrer) => lookup(&self.usage, referrer, Need::Usage),
+            None => Ok(&NO_USAGE),
+        }
+    }
+
     /// Measures the spaces of the customer of `key`.
     pub(crate) fn measure(&self, key: &Subscription) -> Known<Measurement<'_>> {
         let limits = self.customer(key)?.limits(self.policy());
-        let usage = match key.referrer_id() {
-            Some(referrer) => lookup(&self.usage, referrer, Need::Usage)?,
-            None => &NO_USAGE,
-        };
+        let usage = self.usage_of(key)?;
         Ok(Measurement { usage, limits })
     }
 

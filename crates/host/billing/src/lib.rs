@@ -19,7 +19,7 @@
 //! 6. The operator doubles the price. The [`commitments`] announce the rise a day later, and apply
 //!    it after 30 more days. The schedule moves her dates as soon as it is announced.
 //! 7. Thirty days before her service would end, a review opens a notice with a deletion date. The
-//!    [`retention`] never moves that date earlier. A [`reminder`] mails her [`standing`].
+//!    [`retention`] never moves that date earlier. A [`reminder`] mails her [`statement`].
 //! 8. Her overdraft is used up, and a review stops the [`service`]. Her spaces are offline. A payment
 //!    that covers her debt and the time [`offline`] would bring them back.
 //! 9. She does not pay. After a final warning and the deletion date, the [`sweep`] removes her keys
@@ -53,6 +53,7 @@
 //   quota               Which spaces are hosted
 //   customer            The keys that share money
 //   monthly_payments    What the provider must cancel or pause
+//   space_service       How a space is hosted, by whichever key
 //   reader              Who may learn what
 //   reminder            Which mail is due
 //   facts               What a decision reads
@@ -61,9 +62,9 @@
 //   offline             The charge for time offline, and its quotes
 //   review              From facts to a plan
 //   sweep               What is removed when a notice is due
-//   status              What a device is told
-//   standing            What pages, mails and staff are told
-//   wording             The sentences for that
+//   statement           What everyone is told
+//   status              A device's part of that
+//   wording             The sentences for a statement
 pub mod allowances;
 pub mod attach;
 pub mod closing;
@@ -88,7 +89,8 @@ pub mod self_funded;
 pub mod service;
 pub mod shared_policy;
 pub mod shared_space_limit;
-pub mod standing;
+pub mod space_service;
+pub mod statement;
 pub mod status;
 pub mod subscription;
 pub mod sweep;

@@ -6,8 +6,6 @@
 use minca_hosting::retention::Cause;
 use minca_hosting::subscription::SubscriptionId;
 
-use crate::subscription::{Debit, Renewal, Subscription};
-
 /// Who reads a page or a mail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reader {
@@ -20,10 +18,6 @@ pub enum Reader {
     /// the dates, and the payment that brings offline data back.
     Payer,
 }
-
-/// What only a subscriber may learn about the payments.
-#[derive(Clone, Copy, Debug)]
-pub struct Payments<'a>(&'a Subscription);
 
 impl Reader {
     /// The reader of the subscription `id`. `is_verified` says whether the account's device has
@@ -45,37 +39,5 @@ impl Reader {
     /// concern of its payer.
     pub fn hears_of(self, cause: Cause) -> bool {
         self != Reader::Payer || !matches!(cause, Cause::Removed | Cause::PassDeleted)
-    }
-
-    /// The payments of `subscription`, if the reader may learn them.
-    pub fn payments(self, subscription: &Subscription) -> Option<Payments<'_>> {
-        (self == Reader::Subscriber).then_some(Payments(subscription))
-    }
-}
-
-impl<'a> Payments<'a> {
-    /// The subscription whose ledger the reader may see.
-    pub fn ledger(self) -> &'a SubscriptionId {
-        &self.0.id
-    }
-
-    /// The monthly payments, oldest first.
-    pub fn renewals(self) -> &'a [Renewal] {
-        &self.0.lifecycle.renewals
-    }
-
-    /// Whether a monthly payment works.
-    pub fn renews(self) -> bool {
-        self.0.lifecycle.renews()
-    }
-
-    /// See [`Subscription::must_cancel`].
-    pub fn must_cancel(self, renewal: &Renewal) -> bool {
-        self.0.must_cancel(renewal)
-    }
-
-    /// The single payment that has failed last, if it is still news at `now`, in Unix seconds.
-    pub fn failed(self, now: u64) -> Option<&'a Debit> {
-        self.0.lifecycle.failed_payment(now)
     }
 }

@@ -15,11 +15,13 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::allowances::LimitHits;
+use crate::customer::Customer;
 use crate::policy::Policy;
 use crate::price::Rise;
 use crate::reader::Reader;
 use crate::schedule::ClosingNews;
-use crate::subscription::{Action, Lifecycle, Renewal, Subscription};
+use crate::space_service::SpaceService;
+use crate::subscription::{Action, Subscription};
 use crate::time::DAY;
 
 /// How long a confirmation link is valid.
@@ -176,6 +178,23 @@ pub struct Reminder {
     pub has_new_address: bool,
     /// Whether a monthly payment was cancelled through one of its addresses.
     pub has_cancellation: bool,
+    /// Whether another key has joined the customer.
+    pub has_new_key: bool,
+    /// Whether `notice` ends only this subscription, while others keep all of its data.
+    pub is_outlasted: bool,
+}
+
+/// What the mails to an address depend on, apart from its own subscription.
+#[derive(Clone, Debug, Default)]
+pub struct Surroundings {
+    /// The keys of its customer, or none if it is the only one.
+    pub keys: Vec<Subscription>,
+    /// The customer's size.
+    pub bytes: u64,
+    /// When the customer has last met its limits.
+    pub hits: LimitHits,
+    /// How the space is hosted, if the address is a space's.
+    pub space: SpaceService,
 }
 
 /// How close a notice is to its dates.
@@ -304,12 +323,15 @@ impl Progress {
 
     /// The actions that the address must be told of at `now`.
     pub fn new_actions<'a>(
-        &'a self,
-        lifecycle: &'a Lifecycle,
+        &self,
+        subscription: &'a Subscription,
+        around: &'a Surroundings,
         now: u64,
-    ) -> impl Iterator<Item = &'a Action> {
-        let completed = lifecycle.completed_actions(now).filter(|_| !self.is_payer);
-        completed.filter(|action| self.known_actions.iter().all(|key| key != action.key()))
+    ) -> Vec<&'a Action> {
+        let mut actions = Customer::of(subscription, &around.keys, now).actions(subscription);
+        let is_new = |action: &Action| self.known_actions.iter().all(|key| key != action.key());
+        actions.retain(|action| !self.is_payer && is_new(action));
+        actions
     }
 
     /// Whether the address has received the final warning about `notice`, or gets none.
@@ -337,18 +359,17 @@ impl Progress {
             .is_some_and(|(first, last)| last.saturating_sub(first) >= MAX_BOUNCE_SECONDS)
     }
 
-    /// The next action at `now`, for a subscription that stores `bytes`. If several mails are due,
-    /// they become one.
+    /// The next action at `now`, for an address of `subscription`. If several mails are due, they
+    /// become one. A space whose members have a notice needs a subscription, even an empty one.
     pub fn next_step(
         &self,
         subscription: Option<&Subscription>,
-        bytes: u64,
-        hits: LimitHits,
+        around: &Surroundings,
         policy: &Policy,
         now: u64,
     ) -> Step {
         match (
-            self.due_step(subscription, bytes, hits, policy, now),
+            self.due_step(subscription, around, policy, now),
             self.bounces,
         ) {
             (Step::Send(_, next), _) if self.is_unreachable() && subscription.is_none() => {
@@ -369,12 +390,13 @@ impl Progress {
     fn due_step(
         &self,
         subscription: Option<&Subscription>,
-        bytes: u64,
-        hits: LimitHits,
+        around: &Surroundings,
         policy: &Policy,
         now: u64,
     ) -> Step {
-        let is_orphan = subscription.is_none_or(|found| found.data_deleted_at().is_some());
+        let members_notice = subscription.and_then(|own| around.space.members_notice(own));
+        let is_orphan = members_notice.is_none()
+            && subscription.is_none_or(|found| found.data_deleted_at().is_some());
         let is_expired = |since| now.saturating_sub(since) >= ORPHAN_RETENTION_SECONDS;
         if is_orphan && self.orphaned_at.is_some_and(is_expired) {
             return Step::Remove;
@@ -407,11 +429,17 @@ impl Progress {
                         is_payer: self.is_payer,
                         ..Progress::default()
                     };
-                    let reminder = Reminder {
-                        outcome: Some(Outcome::Deleted),
-                        ..Reminder::default()
+                    let outcome = if around.space.is_online {
+                        self.members_outcome(around.space, &[], now)
+                    } else {
+                        let is_due = self.warnings.iter().any(|(told, _)| told.due_at() <= now);
+                        is_due.then_some(Outcome::Deleted)
                     };
-                    if self.warnings.iter().any(|(told, _)| told.due_at() <= now) {
+                    if outcome.is_some() {
+                        let reminder = Reminder {
+                            outcome,
+                            ..Reminder::default()
+                        };
                         Step::Send(reminder, next)
                     } else {
                         Step::Record(next)
@@ -431,48 +459,62 @@ impl Progress {
         let reader = self.reader(&subscription.id);
         let mut notices: Vec<Notice> = lifecycle.retention.notices().collect();
         notices.retain(|notice| reader.hears_of(notice.cause));
+        notices.extend(members_notice);
+        let customer = Customer::of(subscription, &around.keys, now);
+        let mut renewals = customer.renewals();
+        renewals.retain(|(key, _)| key.lifecycle.left_at.is_none());
         let balance = low_balance(subscription, policy, now);
         let (stage, is_stage_due) = self.next_stage(subscription, balance, policy, now);
         let takes_money = schedule.is_selling();
-        let is_failing = takes_money && lifecycle.renewals.iter().any(|renewal| renewal.is_failing);
+        let is_failing = takes_money && renewals.iter().any(|(_, renewal)| renewal.is_failing);
 
         let unmailed = |at: u64, mailed: u64| {
             let is_new = at > 0 && (mailed == 0 || at.saturating_sub(mailed) >= LIMIT_MAIL_SECONDS);
             (is_new && now.saturating_sub(at) < LIMIT_HIT_SECONDS).then_some(at)
         };
-        let slowed_at = unmailed(hits.slowed_at, self.limits.slowed_at);
-        let refused_at = unmailed(hits.refused_at, self.limits.refused_at);
+        let slowed_at = unmailed(around.hits.slowed_at, self.limits.slowed_at);
+        let refused_at = unmailed(around.hits.refused_at, self.limits.refused_at);
 
-        let is_paused = |renewal: &Renewal| subscription.must_pause(renewal) || renewal.is_paused;
+        let is_paused = renewals
+            .iter()
+            .any(|(key, renewal)| key.must_pause(renewal) || renewal.is_paused);
         let deposited_at = subscription.ledger.deposited_at();
         let is_unresolved =
             |notice: &Notice| notice.cause.is_undone_by_payment() && notice.ends_at < deposited_at;
-        let failure = lifecycle
-            .failed_payment(now)
+        let failure = customer
+            .failed_payment()
             .filter(|failure| takes_money && Some(failure.at) > self.failed_at);
         let rise = policy.schedule().announced_rise().filter(|rise| {
-            self.rise_at != Some(rise.at) && rise.affects(subscription, bytes, policy)
+            self.rise_at != Some(rise.at) && rise.affects(subscription, around.bytes, policy)
         });
-        let actions = || self.new_actions(lifecycle, now);
+        let new_actions = self.new_actions(subscription, around, now);
+        let actions = || new_actions.iter();
+        let mut outcome = self.outcome(subscription, &notices, now);
+        if matches!(subscription.id, SubscriptionId::Space(_)) && !lifecycle.is_on_hold() {
+            outcome = self
+                .members_outcome(around.space, &notices, now)
+                .or(outcome);
+        }
         let mut reminder = reader.restrict_reminder(Reminder {
             rise,
             closing,
-            has_new_address: actions().any(|action| action.cancelled.is_none()),
+            has_new_address: actions()
+                .any(|action| action.cancelled.is_none() && !action.is_new_key),
+            has_new_key: actions().any(|action| action.is_new_key),
             has_cancellation: actions().any(|action| action.cancelled.is_some()),
             failed_payment: failure.map(|failure| failure.amount),
-            is_renewal_paused: takes_money
-                && lifecycle.renewals.iter().any(is_paused)
-                && lifecycle.left_at.is_none(),
+            is_renewal_paused: takes_money && is_paused,
             is_payment_short: takes_money
                 && deposited_at > self.deposited_at
                 && notices.iter().any(is_unresolved),
-            outcome: self.outcome(subscription, &notices, now),
+            outcome,
             is_slowed: slowed_at.is_some(),
             is_full: refused_at.is_some(),
             balance,
             notice: None,
             is_closer: false,
-            is_renewal_failing: is_failing && lifecycle.left_at.is_none(),
+            is_outlasted: false,
+            is_renewal_failing: is_failing,
         });
 
         let mut warnings = Vec::new();
@@ -488,6 +530,13 @@ impl Progress {
             }
         }
 
+        let is_own_end = |notice: Notice| lifecycle.ending().is_some_and(|end| notice.covers(end));
+        reminder.is_outlasted = reminder
+            .notice
+            .is_some_and(|(notice, _)| is_own_end(notice))
+            && (around.space.outlasts(subscription)
+                || customer.continues_without(subscription, policy));
+
         // A notice that is withdrawn and reopened with the same dates is not mailed again.
         let is_dormant = |(told, _): &&(Notice, Urgency)| {
             told.ends_at > now && notices.iter().all(|open| open.cause != told.cause)
@@ -501,6 +550,7 @@ impl Progress {
             || reminder.rise.is_some()
             || reminder.has_new_address
             || reminder.has_cancellation
+            || reminder.has_new_key
             || closing.is_some()
             || reminder.outcome.is_some();
         let is_limited = reminder.is_slowed || reminder.is_full;
@@ -531,8 +581,9 @@ impl Progress {
             failed_at: failure.map(|failure| failure.at).or(self.failed_at),
             rise_at: rise.map(|rise| rise.at).or(self.rise_at),
             closes_at,
-            known_actions: lifecycle
-                .completed_actions(now)
+            known_actions: customer
+                .actions(subscription)
+                .iter()
                 .map(|action| action.key().to_owned())
                 .collect(),
             is_unannounced: false,
@@ -571,6 +622,23 @@ impl Progress {
             (had_ended && is_resumed && !open.iter().any(has_moved)).then_some(Outcome::Resumed)
         });
         outcomes.max()
+    }
+
+    /// The same for the notices of a space's members, which no row of the space itself records.
+    fn members_outcome(&self, space: SpaceService, open: &[Notice], now: u64) -> Option<Outcome> {
+        let warnings = self.warnings.iter();
+        let mut closed = warnings.filter(|(told, _)| {
+            !told.cause.affects_all_spaces() && open.iter().all(|open| open.ends_at > now)
+        });
+        if space.is_online {
+            let had_ended = |(told, urgency): &(Notice, Urgency)| {
+                *urgency >= Urgency::Ended && told.ends_at <= now
+            };
+            closed.any(had_ended).then_some(Outcome::Resumed)
+        } else {
+            let is_due = closed.any(|(told, _)| told.due_at() <= now);
+            is_due.then_some(Outcome::Deleted)
+        }
     }
 
     /// The stage to store, and whether reaching it makes a mail due.
@@ -693,6 +761,7 @@ impl Reader {
             notice: reminder.notice,
             is_closer: reminder.is_closer,
             outcome: reminder.outcome,
+            is_outlasted: reminder.is_outlasted,
             rise: reminder.rise,
             closing: reminder.closing,
             is_slowed: reminder.is_slowed && self.sees_balance(),
@@ -703,6 +772,7 @@ impl Reader {
             is_payment_short: false,
             has_new_address: false,
             has_cancellation: false,
+            has_new_key: false,
         }
     }
 }

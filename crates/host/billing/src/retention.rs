@@ -197,9 +197,13 @@ impl Retention {
             if open.notice.delete_at >= earliest || is_warned(&open.notice) {
                 continue;
             }
-            // A clock that is ahead moves the date, so it must move the end of the wait too.
+            // A clock that is ahead moves the date. The wait then starts only once that date is close,
+            // because no warning is attempted before.
             let end = clocks.latest.max(clocks.now);
-            let since = *open.waiting_since.get_or_insert(end);
+            let since = open.waiting_since.unwrap_or(end);
+            if end <= earliest {
+                open.waiting_since = Some(since);
+            }
             if clocks.trusted < since.saturating_add(MAX_WARNING_WAIT_SECONDS) {
                 open.notice.delete_at = deletion_date(end, FINAL_WARNING_LEAD_SECONDS / DAY);
             }

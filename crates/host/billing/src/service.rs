@@ -55,6 +55,15 @@ impl Subscription {
         }
     }
 
+    /// Whether only a denial that has since been lifted keeps it out of service, until its review.
+    pub(crate) fn is_readmitted(&self, policy: &Policy) -> bool {
+        let lifecycle = &self.lifecycle;
+        lifecycle.is_not_allowed()
+            && self.is_allowed(policy)
+            && lifecycle.left_at.is_none()
+            && !lifecycle.is_on_hold()
+    }
+
     /// Until when an account keeps its service although the host has become private without it.
     pub(crate) fn excluded_from(&self, policy: &Policy) -> Option<u64> {
         let is_excluded =
@@ -150,10 +159,12 @@ impl Subscription {
             schedule
                 .common_end()
                 .filter(|_| self.lifecycle.left_at.is_none())
-        } else if schedule.has_lapsed(self, clocks) {
-            Some(starting_now(Cause::Lapsed))
+        } else if !is_allowed && !is_tolerated {
+            // This comes first, because a denied key's money no longer counts for the others.
+            Some(starting_now(Cause::NotAllowed))
         } else {
-            (!is_allowed && !is_tolerated).then(|| starting_now(Cause::NotAllowed))
+            let has_lapsed = schedule.has_lapsed(self, clocks);
+            has_lapsed.then(|| starting_now(Cause::Lapsed))
         };
         if policy.allowlist.is_none() {
             self.lifecycle.was_allowed = self.lifecycle.is_admitted;

@@ -108,10 +108,15 @@ impl SharedSpaceLimit {
         (self.stage == Stage::Notice && !self.was_under_before(self.until)).then_some(self.until)
     }
 
+    /// Whether the space is over the limit, or stopped.
+    pub fn is_exceeded(&self) -> bool {
+        self.is_stopped() || self.under_since.is_none()
+    }
+
     /// The entry for a status's `over`; `None` if the space is back under the limit and not
     /// stopped.
     pub fn report(&self, space: ContentId) -> Option<OverSpace> {
-        (self.is_stopped() || self.under_since.is_none()).then_some(OverSpace {
+        self.is_exceeded().then_some(OverSpace {
             space,
             since: self.since,
             until: self.until,

@@ -1,14 +1,15 @@
 //! Builds the status that a device is sent (08 §7).
 
-use minca_hosting::billing::Money;
 use minca_hosting::retention::Cause;
 use minca_hosting::status::{Fund, Quote, RestoreState, StatedRise, Status};
 use minca_hosting::subscription::{Plan, State, SubscriptionId};
 use minca_record::did::Did;
 
+use crate::customer::Customer;
 use crate::ledger;
 use crate::policy::Policy;
 use crate::quota::QuotaReport;
+use crate::statement::Statement;
 use crate::subscription::Subscription;
 use crate::time::DAY;
 
@@ -18,8 +19,8 @@ const SHOWN_HORIZON_SECONDS: u64 = 300 * DAY;
 /// That horizon advances in steps, because apps answer each new date with a write.
 const SHOWN_STEP_SECONDS: u64 = 30 * DAY;
 
-/// Builds the status of `id` at `now`, in Unix seconds. `keys` are that subscription and then the keys
-/// whose money it shares, or none if it does not exist.
+/// Builds the status of `id` at `now`, in Unix seconds. `keys` are that subscription and then its
+/// customer's other keys, or none if it does not exist.
 ///
 /// `usage` is the latest measurement. The caller sets `full`, `read_key`, `over`, `usage`,
 /// `notices`, `offline`, `taken_down`, `quote` and `has_reminders`.
@@ -71,9 +72,9 @@ pub fn build(
     status.paid_until = projection.paid_until;
     status.plan = subscription.plan(policy, now);
     let lifecycle = &subscription.lifecycle;
-    let is_selling = policy.schedule().is_selling();
-    let renews = |key: &&Subscription| key.lifecycle.renews() && key.lifecycle.left_at.is_none();
-    status.renews = is_selling && keys.iter().any(renews);
+    let customer = Customer::new(keys.iter().copied(), now);
+    let statement = Statement::new(&customer, subscription, Vec::new(), policy, now);
+    status.renews = statement.renews;
 
     let bytes = usage.map_or(0, |usage| usage.bytes);
     let rise = policy.schedule().announced_rise();
@@ -92,27 +93,14 @@ pub fn build(
         })
     });
 
-    let daily_rate = |key: &&Subscription| match key.ledger.balance().state(now) {
-        _ if !is_selling => 0,
-        // A lapsed balance is not metered, so its own rate is stale.
-        ledger::State::Lapsed if key.id == id => {
-            policy.terms(&id, bytes).monthly_rate.micros() / 30
-        }
-        ledger::State::Lapsed => 0,
-        _ => key.ledger.balance().daily_rate().micros(),
-    };
-    let balances = keys.iter().map(|key| key.ledger.balance().amount(now));
+    let mut daily_rate = statement.daily_rate.micros();
+    if statement.is_selling && subscription.ledger.balance().state(now) == ledger::State::Lapsed {
+        // Apps show what the service would cost, although a lapsed balance is not charged.
+        daily_rate = daily_rate.max(policy.terms(&id, bytes).monthly_rate.micros() / 30);
+    }
     status.fund = policy.pricing.map(|_| Fund {
-        balance: balances
-            .fold(Money::ZERO, |sum, amount| sum + amount)
-            .micros(),
-        // Only the key whose turn it is has a rate.
-        daily: keys
-            .iter()
-            .map(daily_rate)
-            .max()
-            .unwrap_or(0)
-            .unsigned_abs(),
+        balance: statement.balance.micros(),
+        daily: daily_rate.unsigned_abs(),
     });
 
     match id {

@@ -1,4 +1,4 @@
-//! The sentences for a [`Standing`] and its notices. Pages, mails and commands print these, and
+//! The sentences for a [`Statement`] and its notices. Pages, mails and commands print these, and
 //! word no state themselves. Each `date` parameter formats a time in Unix seconds.
 
 use minca_hosting::billing::Money;
@@ -9,7 +9,8 @@ use minca_hosting::wording::describe_closing;
 use crate::reader::Reader;
 use crate::reminder::{LowBalance, Outcome, Reminder, Urgency};
 use crate::schedule::ClosingNews;
-use crate::standing::{Cancellation, ServiceState, Standing};
+use crate::statement::{Advice, MonthlyPayment, ServiceState, Statement};
+use crate::usage::{PassState, RequestedSpace};
 
 /// What a suspension means for a subscription.
 pub const SUSPENSION: &str = "The subscription or its account is suspended, and a payment would \
@@ -39,6 +40,9 @@ const GRACE: &str = "The paid time has run out. Hosting continues for a while, o
 
 const MOVE: &str = "To keep the data online, add another host in your app, and let a device that \
     has all of it sync.";
+
+const ADD_TO_SPACE: &str = "The space's balance pays for nothing yet. To use it, a member must add this \
+    host in the space's hosting settings, or run `holdfast member host keep-space`.";
 
 const UPLOAD_AGAIN: &str =
     "A device that still has the data can upload it again once a subscription hosts it.";
@@ -104,13 +108,56 @@ impl ClosingNews {
     }
 }
 
-impl Standing {
+impl Statement {
     /// Names the state for the subscriber.
     pub fn describe_state(&self) -> &'static str {
+        let is_without_own_service = self.is_space() && !self.is_in_service();
+        // Only someone who has paid, or was given dates, learns whether a space is hosted here.
+        let is_known = self.state != ServiceState::Unused || self.members_notice.is_some();
         match self.state {
+            ServiceState::Suspended => self.state.describe(),
+            _ if is_without_own_service && is_known && self.space.is_online => {
+                "Online, but not paying for itself"
+            }
             ServiceState::Lapsed if !self.is_selling => "The host has closed",
+            _ if self.members_notice.is_some() => "Offline",
+            ServiceState::Active | ServiceState::Grace | ServiceState::Unused
+                if is_without_own_service =>
+            {
+                "Not paying for itself"
+            }
             state => state.describe(),
         }
+    }
+
+    /// Labels one of the subscription's spaces. An account's "Not hosted" refers to that account:
+    /// another one may host the space.
+    pub fn describe_space(&self, passed: &RequestedSpace) -> &'static str {
+        let is_self_funded = passed.self_funded_until > self.now;
+        match passed.state {
+            _ if self.deleted_spaces.contains(&passed.space) => "Deleted",
+            _ if passed.is_suspended => "Suspended by the host",
+            _ if self.is_space() && self.space.is_online => "Hosted",
+            _ if self.is_space() => "Not hosted",
+            _ if is_self_funded && self.must_pay_for_itself(passed) => "Must pay for itself",
+            _ if is_self_funded => "Pays for itself",
+            PassState::Hosted if self.is_in_service() && !passed.is_stopped => "Hosted",
+            PassState::Waiting => "Waiting to be hosted",
+            _ => "Not hosted",
+        }
+    }
+
+    /// Whether a notice asks for a payment into the balance of this space.
+    pub fn must_pay_for_itself(&self, passed: &RequestedSpace) -> bool {
+        self.notices.iter().any(|stated| {
+            self.advice_for(&stated.notice) == Advice::PayForSpace
+                && stated.spaces.contains(&passed.space)
+        })
+    }
+
+    /// Tells the payer of a space whose money pays for nothing yet what is left to do.
+    pub fn describe_missing_pass(&self) -> Option<&'static str> {
+        self.awaits_pass().then_some(ADD_TO_SPACE)
     }
 
     /// Says that a payment is under way, if one is.
@@ -118,8 +165,8 @@ impl Standing {
         if self.is_payment_awaited {
             return Some(format!("A payment is on its way. {PENDING}"));
         }
-        (self.pending > Money::ZERO)
-            .then(|| format!("A payment of ${} is on its way. {PENDING}", self.pending))
+        let pending = self.payments.pending;
+        (pending > Money::ZERO).then(|| format!("A payment of ${pending} is on its way. {PENDING}"))
     }
 
     /// Says why the subscription hosts nothing, if it is suspended or its service has ended.
@@ -176,16 +223,21 @@ impl Standing {
             _ if self.state == ServiceState::Suspended && self.reader == Reader::Subscriber => {
                 SUSPENSION.to_owned()
             }
-            (Some(at), _) => describe_deletion(at, date),
+            _ if self.awaits_pass() && self.is_selling => ADD_TO_SPACE.to_owned(),
+            _ if let Some(at) = self.space.limit_at.filter(|_| !self.is_attached) => format!(
+                "The space exceeds the limit for shared spaces, so it must pay for itself from {}.",
+                date(at)
+            ),
+            (Some(at), _) if !self.space.is_online => describe_deletion(at, date),
             _ if !self.is_selling && !self.is_attached => {
                 "The host has no data of this subscription.".to_owned()
             }
-            (None, Some(at)) => format!(
+            (_, Some(at)) => format!(
                 "Without a further payment, hosting is expected to end on {}. The data is then \
                  {kept}, and we will send you the deletion date.",
                 date(at)
             ),
-            (None, None) => format!(
+            (_, None) => format!(
                 "No deletion date is set. If hosting ends, the data is {kept}, and we will send you \
                  both dates."
             ),
@@ -208,7 +260,7 @@ impl Standing {
         self.amount_due.map(describe_amount_due)
     }
 
-    /// Sentences about [`Standing::deleted_spaces`], if there are any.
+    /// Sentences about [`Statement::deleted_spaces`], if there are any.
     pub fn describe_deleted_spaces(&self) -> Option<String> {
         let spaces = match self.deleted_spaces.len() {
             0 => return None,
@@ -224,11 +276,37 @@ impl Standing {
 
     /// The cause and the dates of one of the notices.
     pub fn describe_notice(&self, notice: &Notice, date: impl Fn(u64) -> String) -> String {
-        let event = self.describe_end(notice.ending(), &date);
+        if self.is_outlasted(notice) {
+            return self.describe_outlasted_end(notice, date);
+        }
+
+        let event = match notice.cause {
+            Cause::PassDeleted if self.is_members_notice(notice) => {
+                format!("Hosting of the space ended on {}.", date(notice.ends_at))
+            }
+            _ => self.describe_end(notice.ending(), &date),
+        };
         format!("{event} {}", notice.describe_retention(date))
     }
 
-    /// Like [`Standing::describe_notice`], but also says if another subscriber hosts the data.
+    fn describe_outlasted_end(&self, notice: &Notice, date: impl Fn(u64) -> String) -> String {
+        let end = date(notice.ends_at);
+        match self.id {
+            SubscriptionId::Space(_) => format!(
+                "The space's own subscription ended on {end}. That deletes nothing, because another \
+                 subscription keeps the space."
+            ),
+            SubscriptionId::Account(_) if self.reader == Reader::Payer => {
+                format!("This subscription ended on {end}, but the account's data stays online.")
+            }
+            SubscriptionId::Account(_) => format!(
+                "This subscription ended on {end}. That deletes nothing, because the account has \
+                 another one. To be warned about that one, turn on reminders in your app again."
+            ),
+        }
+    }
+
+    /// Like [`Statement::describe_notice`], but also says if another subscriber hosts the data.
     pub fn describe_notice_for_staff(
         &self,
         notice: &Notice,
@@ -252,6 +330,9 @@ impl Standing {
         space_amount: Option<Money>,
         date: impl Fn(u64) -> String,
     ) -> String {
+        if self.advice_for(notice) == Advice::Nothing {
+            return self.describe_notice(notice, date);
+        }
         if self.reader == Reader::Payer {
             return self.describe_for_payer(notice, date);
         }
@@ -307,7 +388,7 @@ impl Standing {
         let has_ended = notice.ends_at <= self.now;
         let end = date(notice.ends_at);
         let amount = match notice.cause {
-            Cause::SharedSpaceLimit => space_amount,
+            Cause::SharedSpaceLimit if !self.is_space() => space_amount,
             _ => self.amount_due.filter(|_| self.is_payable),
         };
         let payment = match amount {
@@ -318,14 +399,15 @@ impl Standing {
             ),
         };
 
-        let cancellation = match self.cancellation {
-            Cancellation::Pending => {
-                "The host has not cancelled your monthly payment yet, so it may still be collected."
-            }
-            Cancellation::Restarted => {
-                "Only a monthly payment that you started after leaving continues."
-            }
-            Cancellation::Complete => "Any monthly payment is cancelled.",
+        let monthly = &self.payments.monthly;
+        let cancellation = if monthly.iter().any(|payment| payment.is_cancelling) {
+            "The host has not cancelled your monthly payment yet, so it may still be collected."
+        } else if monthly.is_empty() {
+            "Any monthly payment is cancelled."
+        } else if monthly.iter().all(|payment| payment.key == self.id) {
+            "Only a monthly payment that you started after leaving continues."
+        } else {
+            "A monthly payment for another subscription of the account continues."
         };
         let charge = match (self.has_prices, has_ended) {
             (false, _) => "",
@@ -337,53 +419,57 @@ impl Standing {
 
         let charge = if self.is_selling { charge } else { "" };
 
-        match notice.cause {
-            Cause::Closed if has_ended => {
+        match (self.advice_for(notice), notice.cause) {
+            (Advice::Nothing, _) => String::new(),
+            (Advice::Move, _) => MOVE.to_owned(),
+            (Advice::ContactOperator, Cause::Closed) => {
                 "To get a copy before that, contact the host's operator.".to_owned()
             }
-            Cause::Closed => MOVE.to_owned(),
-            Cause::Left if !self.is_selling && !self.has_host_ended => format!(
+            (Advice::ContactOperator, Cause::NotAllowed) => {
+                "To keep the data here, contact the host's operator.".to_owned()
+            }
+            (Advice::ContactOperator, _) => {
+                "A payment would not change that. Please contact the host's operator.".to_owned()
+            }
+            (Advice::Pay, _) if has_ended => payment,
+            (Advice::Pay, Cause::Quota) => {
+                format!("To keep everything online, pay or remove some data before {end}.{charge}")
+            }
+            (Advice::Pay, _) => format!("To keep everything online, pay before {end}.{charge}"),
+            (Advice::AddHost, _) if !self.is_selling => format!(
                 "{cancellation} To get the data back before the host closes, add this host in your \
                  app again, or contact its operator."
             ),
-            cause if cause.is_undone_by_payment() && !self.is_payable => {
-                "A payment would not change that. Please contact the host's operator.".to_owned()
-            }
-            Cause::Lapsed | Cause::Quota if has_ended => payment,
-            Cause::Lapsed => format!("To keep everything online, pay before {end}.{charge}"),
-            Cause::Quota => {
-                format!("To keep everything online, pay or remove some data before {end}.{charge}")
-            }
-            Cause::Left if amount.is_some() => format!(
+            (Advice::AddHost, _) if amount.is_some() => format!(
                 "{cancellation} To keep the data here, add this host in your app again. That is \
                  enough while the balance covers the time offline. {payment}"
             ),
-            Cause::Left => format!(
+            (Advice::AddHost, _) => format!(
                 "{cancellation} To keep the data here, add this host in your app \
                  again. Without a device, a new payment has the same effect.{charge}"
             ),
-            Cause::NotAllowed => "To keep the data here, contact the host's operator.".to_owned(),
-            Cause::Idle => "To keep the account, open your app and let it sync once.".to_owned(),
-            Cause::SharedSpaceLimit if self.kept_by_others.contains(notice) => {
+            (Advice::AddHostToSpace, _) => ADD_TO_SPACE.to_owned(),
+            (Advice::Sync, _) => "To keep the account, open your app and let it sync once.".to_owned(),
+            (Advice::PayForSpace, _) if self.kept_by_others.contains(notice) => {
                 "The space is still online for now, although it has no paid time of its own. To keep \
                  it online, any member can pay for the space in its hosting settings."
                     .to_owned()
             }
-            Cause::SharedSpaceLimit if has_ended => {
+            (Advice::PayForSpace, _) if has_ended => {
                 format!("Any member can pay for the space in its hosting settings. {payment}")
             }
-            Cause::SharedSpaceLimit => format!(
+            (Advice::PayForSpace, _) => format!(
                 "To keep it online, any member can pay for the space in its hosting settings before \
                  {end}.{charge}"
             ),
-            Cause::Removed => {
+            (Advice::Rejoin, Cause::Removed) => {
                 "If this is a mistake, ask a member to host the space and invite you again."
                     .to_owned()
             }
-            Cause::PassDeleted if amount.is_some() => {
+            (Advice::Rejoin, _) if amount.is_some() => {
                 format!("You may have joined it again. {payment}")
             }
-            Cause::PassDeleted => {
+            (Advice::Rejoin, _) => {
                 format!("If you did not mean to leave the space, join it again.{charge}")
             }
         }
@@ -392,6 +478,7 @@ impl Standing {
     /// Warns a payer if money for this subscription does not keep the data of `notice`.
     pub fn describe_futile_payment(&self, notice: &Notice) -> Option<&'static str> {
         match notice.cause {
+            _ if self.is_members_notice(notice) => None,
             Cause::SharedSpaceLimit => {
                 Some("Pay for that space in its own hosting settings, not here.")
             }
@@ -402,7 +489,7 @@ impl Standing {
     }
 
     fn describe_end(&self, ending: Ending, date: impl Fn(u64) -> String) -> String {
-        if ending.cause == Cause::Lapsed && ending.at <= self.now && self.is_disputed {
+        if ending.cause == Cause::Lapsed && ending.at <= self.now && self.payments.is_disputed {
             let end = date(ending.at);
             return format!(
                 "Hosting ended on {end}, because a payment was disputed with the bank."
@@ -427,8 +514,12 @@ impl Reminder {
             _ if outcome == Some(Outcome::Deleted) => {
                 format!("{host} has deleted data that it kept for you")
             }
+            (Some(_), _) if self.is_outlasted => {
+                format!("One subscription at {host} has ended, but your data is kept")
+            }
             (Some((notice, urgency)), _) => notice_headline(&notice, urgency, host, date),
             _ if self.has_cancellation => format!("Your monthly payment to {host} is cancelled"),
+            _ if self.has_new_key => format!("Your account at {host} has a new subscription key"),
             _ if self.has_new_address => format!("Your account at {host} has a new email address"),
             _ if self.failed_payment.is_some() => format!("Your payment to {host} has failed"),
             _ if self.is_payment_short => {
@@ -449,6 +540,26 @@ impl Reminder {
             }
             (None, _) => format!("Your paid time at {host} has run out"),
         }
+    }
+}
+
+impl MonthlyPayment {
+    /// Tells the subscriber what happens next.
+    pub fn describe(&self, date: impl Fn(u64) -> String) -> String {
+        let renewal = &self.renewal;
+        let text = if self.is_cancelling {
+            "The host is cancelling it. Until the payment provider has confirmed that, it may still \
+             be collected."
+        } else if renewal.is_paused {
+            "It is paused, and nothing is collected."
+        } else if renewal.is_failing {
+            "Its last payment has failed."
+        } else if renewal.is_unpaid {
+            "Its last payment is on its way."
+        } else {
+            return format!("The next one is due on {}.", date(renewal.next_at));
+        };
+        text.to_owned()
     }
 }
 

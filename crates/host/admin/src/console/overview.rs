@@ -8,7 +8,7 @@ use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::Response;
 use billing::policy::Policy;
-use billing::standing::ServiceState;
+use billing::statement::ServiceState;
 use control_plane::billing::wallet::ALERT_AMOUNT;
 use control_plane::pages::page;
 use control_plane::wording::{APPROVAL_DELAYED, FormatNumber, describe_schedule_for_staff};

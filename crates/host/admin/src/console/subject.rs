@@ -256,7 +256,8 @@ impl State {
                 State::new(subscription.paid_until, text)
             }
             Part::MonthlyPayments => {
-                let ids: Vec<_> = lifecycle.renewals.iter().map(|each| &each.id).collect();
+                let monthly = admin.payments_of(&id).await?.monthly;
+                let ids: Vec<_> = monthly.iter().map(|each| &each.renewal.id).collect();
                 let count = (ids.len() as u64).counted("monthly payment");
                 State::new(ids, format!("The subscription now has {count}."))
             }

@@ -210,8 +210,8 @@ impl ActionForm {
         admin: &Admin,
         id: &SubscriptionId,
     ) -> Result<Option<Question>, AdminError> {
-        let renewals = admin.require_subscription(id).await?.lifecycle.renewals;
-        let found = renewals.iter().find(|renewal| renewal.id == self.payment);
+        let payments = admin.payments_of(id).await?;
+        let found = payments.find(&self.payment).map(|found| &found.renewal);
         let fields = [("action", "cancel-confirmed"), ("payment", &self.payment)];
         Ok(found.map(|renewal| Question {
             effects: vec![format!(

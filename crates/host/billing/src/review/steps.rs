@@ -371,11 +371,10 @@ impl Round<'_> {
     /// Adds the times at which the plan, the payer or a monthly payment changes.
     fn add_deadlines(&mut self, key: &Subscription) {
         let clocks = self.clocks;
-        let turn_ends_at = key
-            .lifecycle
-            .pool
-            .map(|_| key.ledger.balance().depleted_at());
-        let ends = turn_ends_at.into_iter().chain([key.unpaid_from()]);
+        let balance = key.ledger.balance();
+        let pool = key.lifecycle.pool.iter();
+        let turn_ends = pool.flat_map(|_| [balance.depleted_at(), balance.lapses_at()]);
+        let ends = turn_ends.chain([key.unpaid_from()]);
         self.deadlines
             .extend(ends.filter(|at| (clocks.now + 1..u64::MAX).contains(at)));
         self.deadlines

@@ -124,6 +124,7 @@ impl Schedule<'_> {
             unpaid_from: together.funds.unpaid_from,
             lapses_at: together.lapses_at,
             projection: self.project(keys, now),
+            disputed_at: None,
         };
 
         // A key's own overdraft can outlast the last balance, and keeps the others in service until

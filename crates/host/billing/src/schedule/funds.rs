@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 
 use minca_hosting::billing::Money;
 
-use crate::ledger::{self, Balance, Change};
+use crate::ledger::{self, Balance, Change, HORIZON_SECONDS};
 use crate::price::Rise;
 use crate::subscription::Subscription;
 
@@ -20,7 +20,7 @@ pub(super) struct Funds {
     pub(super) depleted_at: u64,
     /// The first second that is not paid for, with a few more days while a monthly payment is due.
     pub(super) unpaid_from: u64,
-    /// When the last balance has used up its overdraft.
+    /// When every balance has used up its overdraft.
     pub(super) lapses_at: u64,
     /// What the customer is charged for 30 days after the rises.
     pub(super) monthly_rate: Money,
@@ -29,19 +29,19 @@ pub(super) struct Funds {
 impl Funds {
     /// Follows the money of `keys`, which pay in this order for the same spaces, along `rises`.
     pub(super) fn of(keys: &[&Subscription], rises: &[Rise], now: u64) -> Funds {
-        let last = LastBalance::of(keys, rises, now);
+        let turns = Turns::of(keys, rises, now);
         let mut all = Funds::default();
         for key in keys {
             let own = key.ledger.balance();
-            let (paid_until, depleted_at, lapses_at) = match last {
-                Some(last) => last.dates(now),
+            let (paid_until, depleted_at, lapses_at) = match turns {
+                Some(turns) => (turns.paid_until, turns.depleted_at, turns.lapses_at),
                 None => (own.paid_until(now), own.depleted_at(), own.lapses_at()),
             };
             let unpaid_from = key
                 .covered_until(own.depleted_at().min(depleted_at))
                 .max(depleted_at)
                 .max(key.paid_until.saturating_add(1));
-            let rate = last.map_or(key.ledger.terms().monthly_rate, |last| last.monthly_rate);
+            let rate = turns.map_or(key.ledger.terms().monthly_rate, |turns| turns.monthly_rate);
 
             all.paid_until = all.paid_until.max(key.paid_until).max(paid_until);
             all.depleted_at = all.depleted_at.max(depleted_at);
@@ -55,81 +55,105 @@ impl Funds {
 
 /// What the balance of `key` will be at `at`, after `rises`.
 pub(super) fn amount_at(key: &Subscription, rises: &[Rise], at: u64, now: u64) -> Money {
-    let last = LastBalance::of(&[key], rises, now);
-    last.map_or(*key.ledger.balance(), |last| last.balance)
+    let turns = Turns::of(&[key], rises, now);
+    turns
+        .map_or(*key.ledger.balance(), |turns| turns.last)
         .amount(at)
 }
 
-/// The balance that runs out last, as it will be once its turn and the rises have come.
+/// How a customer's balances run out, once each has had its turn and the rises have come.
 #[derive(Clone, Copy)]
-struct LastBalance {
-    balance: Balance,
+struct Turns {
+    /// The balance that is charged last.
+    last: Balance,
     monthly_rate: Money,
-    /// When the last rise reached it, or 0. A shorter grace period ends nothing before that.
-    raised_at: u64,
-    /// Whether any of the balances has money now.
-    is_active: bool,
+    paid_until: u64,
+    depleted_at: u64,
+    lapses_at: u64,
 }
 
-impl LastBalance {
-    /// `keys` are in their order of payment. Returns `None` if all their balances have lapsed.
-    fn of(keys: &[&Subscription], rises: &[Rise], now: u64) -> Option<LastBalance> {
+impl Turns {
+    /// Passes the charge from key to key, as the reviews will: first through all the money, and then
+    /// through each overdraft. Returns `None` if all balances have lapsed.
+    fn of(keys: &[&Subscription], rises: &[Rise], now: u64) -> Option<Turns> {
         let state = |key: &Subscription| key.ledger.balance().state(now);
         let mut keys = keys.to_vec();
         keys.retain(|key| state(key) != ledger::State::Lapsed);
-        // The rate may not have passed to the payer yet.
-        keys.sort_by_key(|key| Reverse(key.ledger.terms().monthly_rate));
-        let (charged, waiting) = keys.split_first()?;
+        keys.sort_by_key(|key| (key.created_at, key.id));
+        let mut balances: Vec<Balance> = keys.iter().map(|key| *key.ledger.balance()).collect();
 
-        let terms = charged.ledger.terms();
-        let is_active = keys.iter().any(|key| state(key) == ledger::State::Active);
-        let follow = |balance: Balance| {
-            let mut last = LastBalance {
-                balance,
-                monthly_rate: terms.monthly_rate,
-                raised_at: 0,
-                is_active,
-            };
-            let mut grace_seconds = terms.grace_seconds;
-            for rise in rises
-                .iter()
-                .filter(|_| charged.is_served() && !terms.is_paused)
-            {
-                let new = rise.price.terms(&charged.id, terms.bytes);
-                let is_change =
-                    (new.monthly_rate, new.grace_seconds) != (last.monthly_rate, grace_seconds);
-                (last.monthly_rate, grace_seconds) = (new.monthly_rate, new.grace_seconds);
-                if is_change && rise.at < last.balance.lapses_at() {
-                    last.balance.apply(Change::Rate(new.monthly_rate), rise.at);
-                    last.balance
-                        .apply(Change::GracePeriod(grace_seconds), rise.at);
-                    last.raised_at = rise.at;
-                }
+        // The rate may not have passed to the key whose turn it is yet.
+        let mut payer = (0..keys.len()).min_by_key(|&index| {
+            let rate = keys[index].ledger.terms().monthly_rate;
+            (Reverse(rate), state(keys[index]) == ledger::State::Grace)
+        })?;
+        let charged = keys[payer];
+        let mut terms = charged.ledger.terms();
+        let is_metered = charged.is_served() && !terms.is_paused;
+        let mut rises = rises.iter().filter(|_| is_metered).peekable();
+        // A shorter grace period ends nothing before its rise.
+        let mut raised_at = 0;
+
+        let mut time = balances.iter().map(Balance::changed_at).max()?;
+        while let Some(next) = next_payer(&balances, time).filter(|_| time < u64::MAX / 2) {
+            if next != payer {
+                change(&mut balances[payer], Change::Rate(Money::ZERO), time);
+                change(&mut balances[next], Change::Rate(terms.monthly_rate), time);
+                payer = next;
             }
-            last
-        };
+            let turn_ends_at = match balances[payer].state(time) {
+                ledger::State::Active => balances[payer].depleted_at(),
+                _ => balances[payer].lapses_at(),
+            };
+            let Some(rise) = rises.next_if(|rise| rise.at < turn_ends_at) else {
+                time = turn_ends_at;
+                continue;
+            };
 
-        let mut last = follow(*charged.ledger.balance());
-        for key in waiting {
-            let turn_at = last.balance.depleted_at();
-            if state(key) == ledger::State::Active && turn_at < u64::MAX / 2 {
-                let mut balance = *key.ledger.balance();
-                balance.apply(Change::Rate(terms.monthly_rate), turn_at);
-                last = follow(balance);
+            let new = rise.price.terms(&charged.id, terms.bytes);
+            if (new.monthly_rate, new.grace_seconds) != (terms.monthly_rate, terms.grace_seconds) {
+                terms.monthly_rate = new.monthly_rate;
+                terms.grace_seconds = new.grace_seconds;
+                change(
+                    &mut balances[payer],
+                    Change::Rate(new.monthly_rate),
+                    rise.at,
+                );
+                for balance in &mut balances {
+                    change(balance, Change::GracePeriod(new.grace_seconds), rise.at);
+                }
+                raised_at = rise.at;
+                time = time.max(rise.at);
             }
         }
-        Some(last)
-    }
 
-    /// Its `paidUntil`, when it runs out, and when it lapses.
-    fn dates(&self, now: u64) -> (u64, u64, u64) {
-        let balance = &self.balance;
-        let paid_until = match balance.state(now) {
-            // It runs out between now and the rise.
-            ledger::State::Grace | ledger::State::Lapsed if self.is_active => balance.depleted_at(),
-            _ => balance.paid_until(now),
-        };
-        let lapses_at = balance.lapses_at().max(self.raised_at);
-        (paid_until, balance.depleted_at(), lapses_at)
+        let last = balances[payer];
+        let depleted_at = balances.iter().map(Balance::depleted_at).max()?;
+        let has_money = keys.iter().any(|key| state(key) == ledger::State::Active);
+        Some(Turns {
+            last,
+            monthly_rate: terms.monthly_rate,
+            paid_until: if has_money {
+                depleted_at.min(last.changed_at().saturating_add(HORIZON_SECONDS))
+            } else {
+                last.paid_until(now)
+            },
+            depleted_at,
+            lapses_at: last.lapses_at().max(raised_at),
+        })
+    }
+}
+
+/// The index of the balance that is charged at `time`, among those of keys from the oldest to the
+/// newest. See [`Subscription::payment_order`].
+fn next_payer(balances: &[Balance], time: u64) -> Option<usize> {
+    let first = |state| balances.iter().position(|each| each.state(time) == state);
+    first(ledger::State::Active).or_else(|| first(ledger::State::Grace))
+}
+
+/// Changes the terms of a balance, unless it has lapsed by then.
+fn change(balance: &mut Balance, change: Change, at: u64) {
+    if balance.state(at) != ledger::State::Lapsed {
+        balance.apply(change, at);
     }
 }

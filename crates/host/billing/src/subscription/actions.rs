@@ -1,7 +1,10 @@
-//! What was done to an account through a reminder address (08 §20).
+//! What was done to an account through a reminder address or another key (08 §20).
 //!
-//! Whoever reads that mailbox may no longer be the subscriber, so each address is told of each
-//! action once. Times are in Unix seconds.
+//! Whoever reads that mailbox or holds that key may not be the subscriber, so each address is told
+//! of each action once. Times are in Unix seconds.
+
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
 
 use super::lifecycle::{Action, Lifecycle, Renewal};
 use crate::time::DAY;
@@ -13,6 +16,16 @@ const MAX_ACTIONS: usize = 16;
 const NEWS_SECONDS: u64 = 30 * DAY;
 
 impl Action {
+    /// The key `id` has joined the customer at `at`.
+    pub fn new_key(id: &SubscriptionId, at: u64) -> Action {
+        Action {
+            at,
+            recipient: ContentId::of(format!("key {id}").as_bytes()).to_string(),
+            cancelled: None,
+            is_new_key: true,
+        }
+    }
+
     /// Identifies the action within its subscription.
     pub fn key(&self) -> &str {
         self.cancelled

@@ -91,7 +91,7 @@ pub struct Lifecycle {
     /// The single payments that were recently under way, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub started_debits: Vec<Debit>,
-    /// What was last done through a reminder address, oldest first.
+    /// What its addresses are told has been done, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub actions: Vec<Action>,
     /// Whether someone without a device has started a payment for this space. The host then
@@ -155,15 +155,18 @@ pub struct Debit {
     pub at: u64,
 }
 
-/// The confirmation of an address, or the cancellation of a monthly payment.
+/// The confirmation of an address, the cancellation of a monthly payment, or the arrival of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Action {
     /// When the host recorded it.
     pub at: u64,
-    /// The id under which the host stores the address.
+    /// The id under which the host stores the address, or a hash of the new key.
     pub recipient: String,
-    /// The provider's id and the amount of the cancelled payment. `None` for a confirmation.
+    /// The provider's id and the amount of the cancelled payment. `None` for other actions.
     pub cancelled: Option<(String, Money)>,
+    /// Whether another key has attached the same carry space.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_new_key: bool,
 }
 
 impl Renewal {

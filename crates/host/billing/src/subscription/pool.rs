@@ -20,6 +20,9 @@ pub struct Pool {
     pub lapses_at: u64,
     /// The dates that the keys are told. The dates above leave out any rise.
     pub projection: Projection,
+    /// The latest of the open or lost disputes of all its keys, even those out of service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disputed_at: Option<u64>,
 }
 
 /// What becomes of a customer if only time passes.

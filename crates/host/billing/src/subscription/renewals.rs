@@ -47,10 +47,15 @@ impl Subscription {
     }
 
     /// Whether the provider must not collect `renewal`: it would pay for nothing, or charge a card
-    /// whose owner has disputed a payment.
+    /// whose owner has disputed a payment to any key of the customer.
     pub fn must_pause(&self, renewal: &Renewal) -> bool {
-        let is_disputed = |at| renewal.started_at <= at;
-        self.lifecycle.is_not_allowed() || self.ledger.disputed_at().is_some_and(is_disputed)
+        self.lifecycle.is_not_allowed() || Some(renewal.started_at) <= self.disputed_at()
+    }
+
+    /// When a payment of its customer was last disputed, unless the host has won all disputes.
+    pub(crate) fn disputed_at(&self) -> Option<u64> {
+        let shared = self.lifecycle.pool.and_then(|pool| pool.disputed_at);
+        self.ledger.disputed_at().max(shared)
     }
 
     /// The evidence, apart from the provider's records, that the subscriber is trying to prevent

@@ -3,7 +3,7 @@
 use billing::allowances::{Allowances, LimitHits, RecentUsage};
 use billing::ledger::{Event, Posting};
 use billing::policy::Policy;
-use billing::reminder::{Progress, Step};
+use billing::reminder::{Progress, Step, Surroundings};
 use billing::subscription::Subscription;
 use minca_hosting::allowances::{Scope, Traffic};
 use minca_hosting::billing::Money;
@@ -118,8 +118,12 @@ fn each_kind_of_limit_is_mailed_once_a_month() {
             slowed_at: now,
             refused_at: if day >= 3 { NOW + 3 * DAY } else { 0 },
         };
+        let around = Surroundings {
+            hits,
+            ..Surroundings::default()
+        };
         if let Step::Send(mail, next) =
-            progress.next_step(Some(&subscription), 0, hits, &policy(GB), now)
+            progress.next_step(Some(&subscription), &around, &policy(GB), now)
         {
             mails.push((day, mail.is_slowed, mail.is_full));
             progress = next;

@@ -41,7 +41,7 @@ impl Inbox {
         let mut mails = Vec::new();
         for _ in 0..5 {
             let step = |progress: Progress| {
-                progress.next_step(subscription, 0, Default::default(), &self.policy, now)
+                progress.next_step(subscription, &Default::default(), &self.policy, now)
             };
             self.progress = match self.progress.clone().map_or(Step::Wait, step) {
                 Step::Wait => return mails,

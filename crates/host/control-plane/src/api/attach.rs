@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use billing::attach::{AttachContext, Attachment, attach};
 use billing::customer::Customer;
 use billing::offline::Settlement;
-use billing::subscription::{Lifecycle, Pool, Subscription, applicant_key};
+use billing::subscription::{Lifecycle, Subscription, applicant_key};
 use limits::AddressKey;
 use minca_hosting::attach::{AttachError, proven_attachment};
 use minca_hosting::call::Call;
@@ -69,7 +69,11 @@ impl Handler {
             };
 
             // Only the pool of the requested carry space may pay for it.
-            let pool = self.pool_to_join(&id, space, now).await?;
+            let mut keys = Vec::new();
+            if let Some(space) = space {
+                keys = self.service.store.subscriptions_for(&space).await?;
+            }
+            let pool = Customer::new(&keys, now).dates_for_joining(id, &self.service.policy());
             if pool.is_some() {
                 current.get_or_insert_with(|| Subscription::new(id, now));
             }
@@ -182,6 +186,11 @@ impl Handler {
                 lifecycle.remember_spaces(&replaced.account, &usage, now);
             }
 
+            // Record the arrival first, so that no key can join unannounced.
+            if old_space != space {
+                self.service.ledgers().announce_key(&id, &keys, now).await?;
+            }
+
             let change = SubscriptionChange {
                 request: Some(&request),
                 space: Some(&NewSpace::from(&carry_space.constitution)),
@@ -196,21 +205,6 @@ impl Handler {
         }
 
         Err(ApiError::unavailable())
-    }
-
-    /// Returns the pool of the other subscriptions that keep the carry space `space` in service, if
-    /// the subscription `id` belongs to it or may join it without paying or signing up.
-    async fn pool_to_join(
-        &self,
-        id: &SubscriptionId,
-        space: Option<ContentId>,
-        now: u64,
-    ) -> Result<Option<Pool>, ApiError> {
-        let Some(space) = space else {
-            return Ok(None);
-        };
-        let keys = self.service.store.subscriptions_for(&space).await?;
-        Ok(Customer::new(&keys, now).dates_for_joining(*id, &self.service.policy()))
     }
 
     /// Charges for the time offline of every space that attaching `space` brings back online.

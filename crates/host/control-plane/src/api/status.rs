@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use billing::customer::Customer;
+use billing::statement::MAX_SPACES_PER_NOTICE;
 use billing::subscription::Subscription;
 use minca_hosting::status::{Fund, QuotaNotice, Status};
 use minca_hosting::subscription::{State, SubscriptionId};
 use store::{Purpose, StoreError, SuspensionTarget, limits_report, quota_usage};
 
 use super::Handler;
-use crate::billing::MAX_SPACES_PER_NOTICE;
 use crate::http::ApiError;
 
 impl Handler {
@@ -33,7 +32,8 @@ impl Handler {
         let mut keys = Vec::new();
         if let Some(found) = &found {
             stored = service.ledgers().stored_keys(found).await?;
-            keys = Customer::of(found, &stored, now).sharing_with(found);
+            keys.push(found);
+            keys.extend(stored.iter().filter(|other| other.id != id));
         }
         let mut status = billing::status::build(id, &keys, report.as_ref(), policy, host, now);
         if matches!(status.state, State::None | State::Lapsed) {
@@ -78,7 +78,7 @@ impl Handler {
         service
             .report_shared_space_limits(&mut status, found.as_ref())
             .await?;
-        Box::pin(self.report_notices(&mut status, found.as_ref())).await?;
+        Box::pin(self.report_notices(&mut status, found.as_ref(), now)).await?;
         Box::pin(self.report_outlook(&mut status, found.as_ref(), now)).await?;
         if let Some(found) = &found
             && let Some(limits) = limits_report(store, policy, found, bytes, now).await?
@@ -180,13 +180,14 @@ impl Handler {
         &self,
         status: &mut Status,
         subscription: Option<&Subscription>,
+        now: u64,
     ) -> Result<(), StoreError> {
         let service = &*self.service;
         let backups = service.backups();
         if let Some(subscription) = subscription
             && backups.commit_to_dates(subscription).await.is_ok()
         {
-            status.notices = service.notices().of(subscription).await?;
+            status.notices = service.statements().notices(subscription, now).await?;
         }
         if let SubscriptionId::Space(space) = status.subscription
             && let Some((holder, notice)) = service.notices().offline_notice(&space).await?

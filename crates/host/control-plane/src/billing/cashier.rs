@@ -158,8 +158,14 @@ impl Cashier {
             return Err(PayError::Method.into());
         }
 
+        // No app follows a payment on the page with the space's pass, and a user of the command may
+        // forget to. Only on a host with a free tier does the pass reveal nothing that the space's id
+        // does not.
+        let needs_no_device =
+            matches!(source, Source::Page { .. }) || service.policy().free_tier.is_some();
         let started = Box::pin(async {
             let mut payment = self.accept_payment(id, request).await?;
+            let lacks_pass = matches!(id, SubscriptionId::Space(_)) && payment.payer.pass.is_none();
             if let Source::Page {
                 may_see_details: false,
                 ..
@@ -167,16 +173,22 @@ impl Cashier {
             {
                 payment.quote.offer = None;
             }
-            match request.method {
-                PaymentMethod::Checkout => self
-                    .open_checkout(payment, source, client)
-                    .await
-                    .map(NextStep::Checkout),
-                PaymentMethod::Wallet => self
-                    .open_invoice(payment, client)
-                    .await
-                    .map(NextStep::Transfer),
+            let step = match request.method {
+                PaymentMethod::Checkout => {
+                    NextStep::Checkout(self.open_checkout(payment, source, client).await?)
+                }
+                PaymentMethod::Wallet => {
+                    NextStep::Transfer(self.open_invoice(payment, client).await?)
+                }
+            };
+            if lacks_pass && needs_no_device {
+                let ledgers = service.ledgers();
+                ledgers
+                    .update_lifecycle(&id, |lifecycle| lifecycle.is_pass_requested = true)
+                    .await?;
+                service.backups().back_up_for_request(&id).await?;
             }
+            Ok::<_, StartError>(step)
         });
 
         let (result, recorded) = match started.await {

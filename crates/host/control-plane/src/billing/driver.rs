@@ -1,6 +1,8 @@
 //! The driver of the billing model: reads the facts that it needs, and applies the writes that it
 //! plans. It decides nothing.
 
+use std::collections::btree_map::Entry;
+
 use billing::facts::{Facts, Known, Need};
 use billing::subscription::Lifecycle;
 use billing::time::Clocks;
@@ -10,6 +12,7 @@ use minca_hosting::subscription::SubscriptionId;
 use store::{NewSpace, Purpose, StoreError, SubscriptionChange, Topic, WriteOutcome};
 
 use super::Ledgers;
+use crate::providers::payments::{LedgerIndex, payment_key};
 
 impl Ledgers<'_> {
     /// Returns facts about `id` under the policy in force, of which none is read yet.
@@ -66,8 +69,11 @@ impl Ledgers<'_> {
                 facts.offline_spaces.insert(space, spaces);
             }
             Need::DeletedSpaces(space) => {
-                let usage = store.usage(&space).await?;
-                let deleted = self.notices.deleted_spaces(&usage, now).await?;
+                let usage = match facts.usage.entry(space) {
+                    Entry::Occupied(known) => known.into_mut(),
+                    Entry::Vacant(unread) => unread.insert(store.usage(&space).await?),
+                };
+                let deleted = self.notices.deleted_spaces(usage, now).await?;
                 facts.deleted_spaces.insert(space, deleted);
             }
             Need::SharedLimits(space) => {
@@ -88,6 +94,18 @@ impl Ledgers<'_> {
             Need::MayChargeLess(key) => {
                 let permit = store.permit(Purpose::ChargeLess(key)).await?;
                 facts.may_charge_less.insert(key, permit.is_ok());
+            }
+            Need::AreOnline(spaces) => {
+                let are_online = self.notices.are_online(&spaces).await?;
+                facts.is_online.extend(spaces.into_iter().zip(are_online));
+            }
+            Need::IsSettled(debit) => {
+                let holder = store.holder_of(&payment_key(&debit)).await?;
+                facts.is_settled.insert(debit, holder.is_some());
+            }
+            Need::SpaceService(space) => {
+                let (service, _) = Box::pin(self.notices.space_service(&space)).await?;
+                facts.space_service = Some(service);
             }
         }
         Ok(())

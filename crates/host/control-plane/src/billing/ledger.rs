@@ -121,7 +121,7 @@ impl Ledgers<'_> {
     }
 
     /// Returns the keys of the subscription's customer, or none if it is the only one.
-    pub(crate) async fn stored_keys(
+    pub async fn stored_keys(
         &self,
         subscription: &Subscription,
     ) -> Result<Vec<Subscription>, StoreError> {
@@ -156,9 +156,25 @@ impl Ledgers<'_> {
             at: now,
             recipient: id.to_string(),
             cancelled: None,
+            is_new_key: false,
         };
         self.update_lifecycle(account, |lifecycle| lifecycle.record_action(&action))
             .await
+    }
+
+    /// Records that the key `id` joins the customer with `keys`, so that their addresses are told.
+    pub(crate) async fn announce_key(
+        &self,
+        id: &SubscriptionId,
+        keys: &[Subscription],
+        now: u64,
+    ) -> Result<(), StoreError> {
+        let action = Action::new_key(id, now);
+        for key in keys {
+            self.update_lifecycle(&key.id, |lifecycle| lifecycle.record_action(&action))
+                .await?;
+        }
+        Ok(())
     }
 
     /// Applies `change` to a subscription's lifecycle, if the subscription exists.

@@ -16,7 +16,7 @@ pub(crate) mod rate_limits;
 mod renewals;
 mod review;
 mod shared_space_limit;
-mod standing;
+mod statements;
 mod support;
 pub mod wallet;
 
@@ -52,13 +52,12 @@ pub(crate) use self::clock::MAX_HEARTBEAT_GAP_SECONDS;
 pub(crate) use cashier::{Cashier, NextStep, Source, provider_failure};
 pub use imported::UncertainPayment;
 pub use ledger::Ledgers;
-pub(crate) use notices::MAX_SPACES_PER_NOTICE;
 pub use notices::Notices;
 pub use payments::{Payments, Period, ReconcileReport};
 pub(crate) use rate_limits::RateLimits;
 pub use renewals::CANNOT_CANCEL;
 pub use review::Reviewer;
-pub use standing::Standings;
+pub use statements::Statements;
 
 /// Bounds the retries of a write that conflicts with concurrent changes.
 pub(crate) const MAX_ATTEMPTS: u32 = 8;
@@ -286,10 +285,10 @@ impl SubscriptionService {
     }
 
     /// What subscribers and staff are told about the subscriptions.
-    pub fn standings(&self) -> Standings<'_> {
-        Standings {
-            notices: self.notices(),
+    pub fn statements(&self) -> Statements<'_> {
+        Statements {
             ledgers: self.ledgers(),
+            backups: self.backups(),
         }
     }
 

@@ -7,22 +7,21 @@ use billing::document::BucketSecret;
 use billing::reminder::Progress;
 use billing::shared_policy::SharedPolicy;
 use billing::shared_space_limit::SharedSpaceLimit;
+use billing::space_service::SpaceService;
 use billing::subscription::Subscription;
 use billing::usage::PassState;
 use minca_hosting::retention::{Cause, Notice};
-use minca_hosting::status::StatedNotice;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use rows::IngestMode;
 use store::{RetainingSubscription, Store, StoreError, Usage};
 
-/// The maximum number of spaces that a notice lists. The limit keeps a subscription's status small,
-/// because apps store the status.
-pub(crate) const MAX_SPACES_PER_NOTICE: usize = 10;
-
 /// How many passes are examined to explain why a space is offline. Anyone may ask for that
 /// explanation, so its cost must be bounded.
 pub(super) const MAX_RETAINING_PASSES: usize = 8;
+
+/// A day that never comes.
+const NO_DAY: u64 = i32::MAX as u64;
 
 /// Finds the notices of a subscription or a space. It writes nothing.
 pub struct Notices<'a> {
@@ -32,71 +31,36 @@ pub struct Notices<'a> {
 }
 
 impl Notices<'_> {
-    /// The subscription's open notices, with the spaces that they affect.
-    pub(crate) async fn of(
-        &self,
-        subscription: &Subscription,
-    ) -> Result<Vec<StatedNotice>, StoreError> {
-        let notices: Vec<_> = subscription.lifecycle.retention.notices().collect();
-        let mut affected = Vec::new();
-        // A subscription's service can resume while some of its spaces stay offline. The notice
-        // that was issued for the whole service then applies only to those spaces, so it must list
-        // them.
-        let has_ended = subscription.lifecycle.ending().is_some();
-        let is_partial = |notice: &Notice| !notice.cause.affects_all_spaces() || !has_ended;
-        if notices.iter().any(is_partial) {
-            let usage = self.usage_of(subscription).await?;
-            affected.extend(usage.retained());
-            for (space, limit) in self.shared_limits_of(subscription).await? {
-                let ending = usage.shared_space_ending(&space, &limit);
-                affected.extend(ending.map(|ending| (space, ending)));
-            }
-        }
-        let with_spaces = |notice: Notice| {
-            let covered = affected.iter().filter(|(_, ending)| notice.covers(*ending));
-            let spaces = covered.map(|(space, _)| *space).take(MAX_SPACES_PER_NOTICE);
-            let spaces = spaces.collect();
-            StatedNotice { notice, spaces }
-        };
-        Ok(notices.into_iter().map(with_spaces).collect())
+    /// Returns whether the host accepts all records of each of `spaces`.
+    pub(super) async fn are_online(&self, spaces: &[ContentId]) -> Result<Vec<bool>, StoreError> {
+        let states = self.store.hosting_states(spaces).await?.into_iter();
+        let modes = states.map(|state| state.map(|state| state.policy.mode));
+        Ok(modes.map(|mode| mode == Some(IngestMode::All)).collect())
     }
 
-    /// Returns the notices that delete no data, because other subscribers host every space that
-    /// they cover. `usage` is that of `subscription`.
-    pub(super) async fn kept_by_others(
+    /// Returns how `space` is hosted, and the member's subscription whose notice dates its deletion.
+    pub(crate) async fn space_service(
         &self,
-        subscription: &Subscription,
-        usage: &Usage,
-    ) -> Result<Vec<Notice>, StoreError> {
-        let lifecycle = &subscription.lifecycle;
-        let mut kept = Vec::new();
-        for notice in lifecycle.retention.notices() {
-            let covered = usage
-                .retained()
-                .filter(|(_, ending)| notice.covers(*ending));
-            let is_whole = lifecycle
-                .ending()
-                .is_some_and(|ending| notice.covers(ending));
-            let spaces: Vec<_> = match subscription.id {
-                SubscriptionId::Space(space) if is_whole => vec![space],
-                // Nobody else hosts an account's carry space, so this notice does delete data.
-                _ if is_whole => continue,
-                _ => covered.map(|(space, _)| space).collect(),
-            };
-            if spaces.is_empty() {
-                continue;
-            }
-
-            let states = self.store.hosting_states(&spaces).await?;
-            let mut modes = states
-                .iter()
-                .map(|state| state.as_ref().map(|state| state.policy.mode));
-            if modes.all(|mode| mode == Some(IngestMode::All)) {
-                kept.push(notice);
-            }
+        space: &ContentId,
+    ) -> Result<(SpaceService, Option<Subscription>), StoreError> {
+        let is_online = self.are_online(&[*space]).await? == [true];
+        let mut limit = None;
+        if self.policy.get().free_tier.is_some() {
+            // No day is in this window, so the store counts no users.
+            let statuses = self.store.shared_space_statuses(&[*space], NO_DAY).await?;
+            limit = statuses.first().and_then(|status| status.limit);
         }
 
-        Ok(kept)
+        let mut found = Vec::new();
+        if !is_online || limit.is_some() {
+            found = self.retaining_notices(space, limit.as_ref()).await?;
+        }
+        found.retain(|(holder, notice)| {
+            holder.subscription.carry.is_some()
+                && (!is_online || notice.cause == Cause::SharedSpaceLimit)
+        });
+        let (member, notice) = latest(found).unzip();
+        Ok((SpaceService::new(is_online, limit.as_ref(), notice), member))
     }
 
     /// Returns the deleted spaces of `usage`, which still lists them with their former sizes.
@@ -126,9 +90,7 @@ impl Notices<'_> {
         &self,
         space: &ContentId,
     ) -> Result<Option<(Subscription, Notice)>, StoreError> {
-        let found = self.offline_notices(space).await?.into_iter();
-        let latest = found.max_by_key(|(holder, notice)| (holder.is_member, notice.delete_at));
-        Ok(latest.map(|(holder, notice)| (holder.subscription, notice)))
+        Ok(latest(self.offline_notices(space).await?))
     }
 
     /// Returns the subscription that receives a payment for the offline `space`. It has lapsed, and
@@ -157,12 +119,20 @@ impl Notices<'_> {
         &self,
         space: &ContentId,
     ) -> Result<Vec<(RetainingSubscription, Notice)>, StoreError> {
-        let store = self.store;
-        let state = store.hosting_states(&[*space]).await?.pop().flatten();
-        // A space is online only if the host accepts all of its records.
-        if state.is_some_and(|state| state.policy.mode == IngestMode::All) {
+        if self.are_online(&[*space]).await? == [true] {
             return Ok(Vec::new());
         }
+        self.retaining_notices(space, None).await
+    }
+
+    /// Returns the notices with which subscriptions have stopped hosting `space`, or will because of
+    /// its shared-space `limit`.
+    async fn retaining_notices(
+        &self,
+        space: &ContentId,
+        limit: Option<&SharedSpaceLimit>,
+    ) -> Result<Vec<(RetainingSubscription, Notice)>, StoreError> {
+        let store = self.store;
         let mut found = Vec::new();
         for holder in store
             .subscriptions_retaining(space, MAX_RETAINING_PASSES)
@@ -172,6 +142,7 @@ impl Notices<'_> {
             let own = usage.retained().find(|(retained, _)| retained == space);
             let lifecycle = &holder.subscription.lifecycle;
             let ending = own.map(|(_, ending)| ending).or(lifecycle.ending());
+            let ending = ending.or_else(|| usage.shared_space_ending(space, limit?));
             let notice = ending.and_then(|ending| lifecycle.retention.notice_for(ending));
             found.extend(notice.map(|notice| (holder, notice)));
         }
@@ -192,20 +163,17 @@ impl Notices<'_> {
         Ok(opened.collect())
     }
 
-    pub(super) async fn shared_limits_of(
-        &self,
-        subscription: &Subscription,
-    ) -> Result<Vec<(ContentId, SharedSpaceLimit)>, StoreError> {
-        match (&subscription.carry, self.policy.get().free_tier) {
-            (Some(carry), Some(_)) => self.store.shared_space_limits_for(&carry.space).await,
-            _ => Ok(Vec::new()),
-        }
-    }
-
     pub(crate) async fn usage_of(&self, subscription: &Subscription) -> Result<Usage, StoreError> {
         match subscription.referrer_id() {
             Some(referrer) => self.store.usage(&referrer).await,
             None => Ok(Usage::default()),
         }
     }
+}
+
+/// The notice with the latest deletion date and its subscription, preferring those of members.
+fn latest(found: Vec<(RetainingSubscription, Notice)>) -> Option<(Subscription, Notice)> {
+    let found = found.into_iter();
+    let latest = found.max_by_key(|(holder, notice)| (holder.is_member, notice.delete_at));
+    latest.map(|(holder, notice)| (holder.subscription, notice))
 }

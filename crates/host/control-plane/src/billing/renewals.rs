@@ -277,6 +277,7 @@ impl Payments<'_> {
             at,
             recipient: recipient.to_string(),
             cancelled: Some((renewal.id.clone(), renewal.amount)),
+            is_new_key: false,
         };
         self.ledgers
             .update_lifecycle(id, |lifecycle| lifecycle.record_action(&action))

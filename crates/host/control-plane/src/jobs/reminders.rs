@@ -13,23 +13,24 @@ use std::time::Duration;
 use backup::{Recipient, SentMail};
 use billing::allowances::LimitHits;
 use billing::document::BucketSecret;
-use billing::reader::{Payments, Reader};
-use billing::reminder::{EmailAddress, LIMIT_HIT_SECONDS, Progress, Reminder, Step};
+use billing::reader::Reader;
+use billing::reminder::{LIMIT_HIT_SECONDS, Reminder, Step, Surroundings};
 use billing::shared_policy::SharedPolicy;
+use billing::statement::Advice;
 use billing::subscription::{Action, Subscription};
 use jobs::{Error, Job, Next, Queue, Runner};
 use minca_hosting::limits_report::LimitWarning;
 use minca_hosting::retention::Cause;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
-use store::{Purpose, Store, StoreError, Topic, limits_report, quota_usage};
+use store::{ListedRecipient, Purpose, Store, StoreError, Topic, limits_report, quota_usage};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::billing::{
-    BillingClock, Ledgers, PAGE_SIZE, RecordBackups, Reviewer, Standings, SubscriptionService,
+    BillingClock, Ledgers, Notices, PAGE_SIZE, Reviewer, Statements, SubscriptionService,
 };
 use crate::links::{mail_query, shareable_query};
-use crate::mail::{Mailer, ReminderContent, kind};
+use crate::mail::{Mailer, Origin, ReminderContent, kind};
 use crate::metrics::BillingMetrics;
 use crate::providers::smtp::{Email, SmtpError};
 use crate::wording::{PriceList, describe_announced_rise, describe_own_rise};
@@ -115,9 +116,9 @@ pub struct Reminders<'a> {
     manage_url: Option<&'a str>,
     takes_payments: bool,
     time: BillingClock<'a>,
-    backups: RecordBackups<'a>,
+    notices: Notices<'a>,
     ledgers: Ledgers<'a>,
-    standings: Standings<'a>,
+    statements: Statements<'a>,
     reviewer: Reviewer<'a>,
 }
 
@@ -133,15 +134,16 @@ impl Reminders<'_> {
             manage_url: service.manage_url(),
             takes_payments: service.takes_payments(),
             time: service.time(),
-            backups: service.backups(),
+            notices: service.notices(),
             ledgers: service.ledgers(),
-            standings: service.standings(),
+            statements: service.statements(),
             reviewer: service.reviewer(),
         }
     }
 
     /// Returns the ids of the recipients for which [`Self::remind`] has something to do. Makes two
-    /// database queries for each page of recipients.
+    /// database queries for each page of recipients, and further ones only for a customer with several
+    /// keys, or a space that does not pay for itself.
     ///
     /// # Errors
     /// If the database fails.
@@ -156,19 +158,13 @@ impl Reminders<'_> {
         loop {
             let page = self.store.recipients(last.as_ref(), PAGE_SIZE).await?;
             for listed in &page {
-                let row = &listed.row;
-                let subscription = listed.subscription.as_ref();
-                let policy = self.policy.get();
-                let hits = limited.get(&row.subscription).copied().unwrap_or_default();
-                // Also list a recipient whose row cannot be decrypted. `remind` then fails for that
-                // recipient, which reports the damage to the operator.
-                let is_due =
-                    Recipient::open(&row.id, &row.sealed, self.secret).is_none_or(|opened| {
-                        let progress = &opened.progress;
-                        progress.next_step(subscription, listed.bytes, hits, &policy, now)
-                            != Step::Wait
-                    });
-                pending.extend(is_due.then_some(row.id));
+                // Also list a recipient whose rows are damaged. `remind` then fails for that
+                // recipient alone, which reports the damage to the operator.
+                let is_due = match self.is_due(listed, &limited, now).await {
+                    Err(StoreError::Corrupt(_)) => true,
+                    is_due => is_due?,
+                };
+                pending.extend(is_due.then_some(listed.row.id));
             }
 
             if page.len() < PAGE_SIZE {
@@ -176,6 +172,69 @@ impl Reminders<'_> {
             }
             last = page.last().map(|listed| listed.row.id);
         }
+    }
+
+    /// Whether [`Self::remind`] has something to do for `listed`. `limited` has the payers that have
+    /// recently reached a limit.
+    async fn is_due(
+        &self,
+        listed: &ListedRecipient,
+        limited: &HashMap<SubscriptionId, LimitHits>,
+        now: u64,
+    ) -> Result<bool, StoreError> {
+        let row = &listed.row;
+        let Some(recipient) = Recipient::open(&row.id, &row.sealed, self.secret) else {
+            return Ok(true);
+        };
+
+        let id = row.subscription;
+        let mut subscription = listed.subscription.clone();
+        let mut around = self.surroundings(id, &mut subscription, now).await?;
+        let payer = subscription.as_ref().map_or(id, Subscription::payer);
+        around.hits = limited.get(&payer).copied().unwrap_or_default();
+        around.bytes = if payer == id {
+            listed.bytes
+        } else {
+            self.size_of(&payer).await?
+        };
+
+        let policy = self.policy.get();
+        let progress = &recipient.progress;
+        Ok(progress.next_step(subscription.as_ref(), &around, &policy, now) != Step::Wait)
+    }
+
+    /// Reads the other keys of the customer of `id`, or how its space is hosted. Gives a space whose
+    /// members have a notice an empty `subscription`, if it has none.
+    async fn surroundings(
+        &self,
+        id: SubscriptionId,
+        subscription: &mut Option<Subscription>,
+        now: u64,
+    ) -> Result<Surroundings, StoreError> {
+        let mut around = Surroundings::default();
+        match (id, &subscription) {
+            (SubscriptionId::Account(_), None) => {}
+            (SubscriptionId::Account(_), Some(key)) => {
+                around.keys = self.ledgers.stored_keys(key).await?;
+            }
+            (SubscriptionId::Space(_), Some(own)) if own.is_served() => {
+                around.space.is_online = true;
+            }
+            (SubscriptionId::Space(space), _) => {
+                let (service, member) = Box::pin(self.notices.space_service(&space)).await?;
+                around.space = service;
+                if member.is_some() && subscription.is_none() {
+                    *subscription = Some(self.ledgers.with_ledger(id, None, now).await?);
+                }
+            }
+        }
+        Ok(around)
+    }
+
+    /// Returns a customer's size, which is recorded with its `payer`.
+    async fn size_of(&self, payer: &SubscriptionId) -> Result<u64, StoreError> {
+        let measured = self.store.subscription_with_size(payer).await?;
+        Ok(measured.map_or(0, |found| found.bytes))
     }
 
     /// Returns the payers that have reached a limit at or after `since`, in seconds since 1970.
@@ -245,7 +304,7 @@ impl Reminders<'_> {
             .reviewer
             .review(&recipient.subscription, clocks)
             .await?;
-        let subscription = reviewed.map(|reviewed| reviewed.subscription);
+        let mut subscription = reviewed.map(|reviewed| reviewed.subscription);
 
         let seal = |progress, mail: Option<SentMail>| {
             let mut next = Recipient {
@@ -262,14 +321,16 @@ impl Reminders<'_> {
         let payer = subscription
             .as_ref()
             .map_or(recipient.subscription, Subscription::payer);
-        let hits = self.store.recent_usage(&payer).await?.hits;
-        let measured = self.store.subscription_with_size(&payer);
-        let bytes = measured.await?.map_or(0, |found| found.bytes);
+        let mut around = self
+            .surroundings(recipient.subscription, &mut subscription, clocks.now)
+            .await?;
+        around.hits = self.store.recent_usage(&payer).await?.hits;
+        around.bytes = self.size_of(&payer).await?;
         // Read the time again. The review may have recorded that the service ended slightly after
         // `clocks.now`, and that end must not appear to be in the future.
         let now = self.time.billing_time().await?;
         let progress = &recipient.progress;
-        let step = progress.next_step(subscription.as_ref(), bytes, hits, &self.policy.get(), now);
+        let step = progress.next_step(subscription.as_ref(), &around, &self.policy.get(), now);
 
         if matches!(step, Step::Announce(_)) {
             self.ledgers
@@ -291,15 +352,16 @@ impl Reminders<'_> {
                 // database then has no subscription, so compose the mail from an empty placeholder.
                 let subscription =
                     subscription.unwrap_or_else(|| Subscription::new(recipient.subscription, now));
-                self.backups.commit_to_dates(&subscription).await?;
+                let bytes = around.bytes;
                 let reader = recipient.progress.reader(&subscription.id);
                 let content = ReminderContent {
                     actions: self
-                        .new_actions(&recipient.progress, &subscription, now)
+                        .new_actions(&recipient, &subscription, &around, now)
                         .await?,
                     ..Box::pin(self.content((&id, reader), reminder, &subscription, bytes, now))
                         .await?
                 };
+                self.statements.commit_to_dates(&subscription).await?;
 
                 let email = mailer.reminder(&id, &recipient, &content, self.secret)?;
                 let mail = |has_bounced| SentMail {
@@ -327,21 +389,24 @@ impl Reminders<'_> {
         Ok(true)
     }
 
-    /// Returns the cancellations and new addresses that a recipient with `progress` must be told
-    /// of. Each comes with the address that caused it.
+    /// Returns the actions that `recipient` must be told of, each with its origin.
     async fn new_actions(
         &self,
-        progress: &Progress,
+        recipient: &Recipient,
         subscription: &Subscription,
+        around: &Surroundings,
         now: u64,
-    ) -> Result<Vec<(Action, Option<EmailAddress>)>, Error> {
-        let new = progress.new_actions(&subscription.lifecycle, now);
-        let mut actions: Vec<_> = new.map(|action| (action.clone(), None)).collect();
-        for (action, address) in &mut actions {
+    ) -> Result<Vec<(Action, Origin)>, Error> {
+        let mut actions = Vec::new();
+        for action in recipient.progress.new_actions(subscription, around, now) {
             let id = ContentId::parse(&action.recipient)?;
             let row = self.store.recipient(&id).await?;
-            let recipient = row.and_then(|row| Recipient::open(&id, &row.sealed, self.secret));
-            *address = recipient.map(|recipient| recipient.address);
+            let origin = match row.and_then(|row| Recipient::open(&id, &row.sealed, self.secret)) {
+                Some(other) if other.subscription != recipient.subscription => Origin::OtherKey,
+                Some(other) => Origin::Address(other.address),
+                None => Origin::Unknown,
+            };
+            actions.push((action.clone(), origin));
         }
         Ok(actions)
     }
@@ -354,9 +419,11 @@ impl Reminders<'_> {
         bytes: u64,
         now: u64,
     ) -> Result<ReminderContent<'_>, Error> {
-        let payments = reader.payments(subscription);
-        let standing = self.standings.for_reader(reader, subscription, now).await?;
-        let notices = &standing.notices;
+        let statement = self
+            .statements
+            .for_reader(reader, subscription, now)
+            .await?;
+        let notices = &statement.notices;
         let policy = self.policy.get();
         let with_cause = |cause| {
             notices
@@ -371,7 +438,7 @@ impl Reminders<'_> {
                 let id = SubscriptionId::Space(*space);
                 let own = self.store.subscription(&id).await?;
                 let own = self.ledgers.with_ledger(id, own, now).await?;
-                let public = self.standings.for_reader(Reader::Visitor, &own, now);
+                let public = self.statements.for_reader(Reader::Visitor, &own, now);
                 let mut amount = public.await?.amount_due;
                 if amount.is_none() {
                     // The space may still be online, so quote what it will need once it is offline.
@@ -379,7 +446,7 @@ impl Reminders<'_> {
                     amount = quote.await?;
                 }
                 space_amounts.extend(amount.map(|amount| (*space, amount)));
-                if self.takes_payments && own.is_allowed(&policy) && standing.is_selling {
+                if self.takes_payments && own.is_allowed(&policy) && statement.is_selling {
                     space_queries.push((*space, shareable_query(&id, self.secret)?));
                 }
             }
@@ -393,7 +460,7 @@ impl Reminders<'_> {
             let mut usage = self.store.usage(&carry.space).await?;
             usage
                 .passed
-                .retain(|passed| !standing.deleted_spaces.contains(&passed.space));
+                .retain(|passed| !statement.deleted_spaces.contains(&passed.space));
             over_quota = Some((usage, subscription.quota.unwrap_or(tier.account_bytes)));
         }
 
@@ -403,15 +470,16 @@ impl Reminders<'_> {
             || reminder.failed_payment.is_some()
             || !limits.is_empty()
             || reminder.is_renewal_failing
-            || standing.amount_due.is_some()
+            || statement.amount_due.is_some()
             || notices
                 .iter()
-                .any(|stated| stated.notice.cause.is_undone_by_payment());
+                .map(|stated| statement.advice_for(&stated.notice))
+                .any(|advice| matches!(advice, Advice::Pay | Advice::AddHost));
 
-        let needs_payment = wants_payment && standing.is_payable;
-        let has_limited_space = reader.sees_balance()
+        let needs_payment = wants_payment && statement.is_payable;
+        let has_limited_space = reader == Reader::Subscriber
             && with_cause(Cause::SharedSpaceLimit).next().is_some()
-            && standing.is_selling;
+            && statement.is_selling;
 
         let mut price_lists = Vec::new();
         // The paragraph about a rise has the prices.
@@ -431,23 +499,20 @@ impl Reminders<'_> {
         }
 
         let query = || mail_query(&subscription.id, (recipient, reader), now, self.secret);
-        let has_renewal =
-            payments.is_some_and(|payments| !payments.renewals().is_empty()) && standing.is_selling;
+        let has_renewal = statement.is_selling && !statement.payments.monthly.is_empty();
 
         Ok(ReminderContent {
             actions: Vec::new(),
             rise: match reminder.rise {
                 Some(_) if !reader.sees_balance() => describe_announced_rise(&policy),
-                rise => {
-                    rise.map(|rise| describe_own_rise(&rise, &policy, subscription, bytes, now))
-                }
+                rise => rise.map(|rise| {
+                    describe_own_rise(&rise, &policy, subscription, &statement, bytes, now)
+                }),
             },
             reminder,
             limits,
-            standing,
+            statement,
             now,
-            renews: payments.is_some_and(Payments::renews),
-            has_renewal,
             has_prices: policy.pricing.is_some(),
             space_amounts,
             over_quota,

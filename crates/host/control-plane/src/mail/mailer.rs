@@ -8,7 +8,7 @@ use backup::Recipient;
 use billing::document::BucketSecret;
 use billing::reader::Reader;
 use billing::reminder::{CONFIRMATION_TTL_SECONDS, EmailAddress, Reminder};
-use billing::standing::Standing;
+use billing::statement::Statement;
 use billing::subscription::Action;
 use jobs::Error;
 use minca_hosting::billing::Money;
@@ -79,22 +79,27 @@ struct ReminderBody<'a> {
     space_urls: Vec<(String, String)>,
 }
 
+/// The address through which an action was taken.
+pub(crate) enum Origin {
+    /// It belongs to the recipient's own key.
+    Address(EmailAddress),
+    /// It belongs to another key, whose addresses no mail shows.
+    OtherKey,
+    /// It has been removed, or the action needed none.
+    Unknown,
+}
+
 /// Everything that a reminder states.
 pub(crate) struct ReminderContent<'a> {
     pub(crate) reminder: Reminder,
-    /// The cancellations and new addresses to report, each with the address that caused it, if
-    /// known.
-    pub(crate) actions: Vec<(Action, Option<EmailAddress>)>,
+    /// The cancellations, new addresses and new keys to report, each with its origin.
+    pub(crate) actions: Vec<(Action, Origin)>,
     /// The paragraph about a rise in price, if the mail announces one.
     pub(crate) rise: Option<String>,
     pub(crate) limits: Vec<LimitWarning>,
-    pub(crate) standing: Standing,
+    pub(crate) statement: Statement,
     /// The current time, in seconds since 1970.
     pub(crate) now: u64,
-    /// Whether the subscription has a working monthly payment.
-    pub(crate) renews: bool,
-    /// Whether it has any monthly payment.
-    pub(crate) has_renewal: bool,
     pub(crate) has_prices: bool,
     /// For each space that is over the shared-space limit, the payment to the space's own
     /// subscription that brings it back online.
@@ -232,12 +237,17 @@ impl Mailer {
 }
 
 impl ReminderContent<'_> {
+    /// Whether the mail says how to cancel a monthly payment.
+    fn has_renewal(&self) -> bool {
+        self.statement.is_selling && !self.statement.payments.monthly.is_empty()
+    }
+
     /// The paragraph about one notice: its dates, its spaces and the remedy.
     fn paragraph(&self, stated: &StatedNotice) -> String {
         let amounts = stated.spaces.iter();
         let amounts = amounts.filter_map(|space| self.space_amounts.get(space).copied());
         let spaces = name_spaces(&stated.spaces);
-        self.standing
+        self.statement
             .describe_with_remedy(&stated.notice, &spaces, amounts.max(), u64::long_date)
     }
 
@@ -253,7 +263,7 @@ impl ReminderContent<'_> {
 
     /// The paragraph about the data, for a mail without a notice.
     fn outlook(&self) -> String {
-        self.standing.describe_outlook(u64::long_date)
+        self.statement.describe_outlook(u64::long_date)
     }
 
     /// Describes the account's size, its free quota and its largest spaces, if the account has a
@@ -295,6 +305,7 @@ pub(crate) fn kind(reminder: &Reminder) -> &'static str {
         None if reminder.outcome.is_some() || reminder.is_payment_short => "notice",
         None if reminder.closing.is_some() => "notice",
         None if reminder.has_new_address || reminder.has_cancellation => "notice",
+        None if reminder.has_new_key => "notice",
         None if reminder.is_full || reminder.is_slowed => "limit",
         None => "balance",
     }

@@ -8,6 +8,6 @@ mod requested;
 
 pub(crate) use self::limits::{MAILS_PER_MAILBOX_AND_CLIENT, TIMEOUT};
 pub use mailer::Mailer;
-pub(crate) use mailer::{ReminderContent, kind};
+pub(crate) use mailer::{Origin, ReminderContent, kind};
 pub use queue::MailQueue;
 pub(crate) use requested::MailRequest;

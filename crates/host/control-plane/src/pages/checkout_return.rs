@@ -7,6 +7,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use billing::ledger::Event;
 use billing::reader::Reader;
+use billing::statement::Statement;
 use billing::subscription::Subscription;
 use limits::AddressKey;
 use minca_hosting::billing::Money;
@@ -44,6 +45,8 @@ enum Outcome {
         awaits_admission: bool,
         /// The request for a further payment, if data is still offline.
         amount_due: Option<String>,
+        /// What is left to do before a space uses the payment.
+        missing_pass: Option<&'static str>,
     },
     /// The whole payment of this amount was refunded or disputed.
     Reversed(Money),
@@ -145,9 +148,9 @@ impl Pages {
         }
 
         let payee = service.store.subscription(&transfer.subscription).await?;
-        let mut amount_due = None;
+        let mut statement = None;
         if let Some(payee) = &payee {
-            amount_due = Box::pin(self.remaining_amount(payee, link)).await?;
+            statement = Box::pin(self.payers_statement(payee, link)).await?;
         }
         let is_monthly = matches!(
             (&transfer.renewal, &payee),
@@ -159,17 +162,20 @@ impl Pages {
             reversed: (reversed > Money::ZERO).then_some(reversed),
             is_monthly,
             awaits_admission: payee.is_some_and(|payee| self.cashier.awaits_admission(&payee)),
-            amount_due,
+            amount_due: statement.as_ref().and_then(Statement::describe_amount_due),
+            missing_pass: statement
+                .as_ref()
+                .and_then(Statement::describe_missing_pass),
         })
     }
 
-    /// Returns a sentence with the amount that `payee` still needs, if the holder of `link` may
-    /// know that amount. A space's amount is in its public status.
-    async fn remaining_amount(
+    /// Returns a payer's part of the statement for `payee`, if the holder of `link` may know it. A
+    /// space's is public.
+    async fn payers_statement(
         &self,
         payee: &Subscription,
         link: &Link,
-    ) -> Result<Option<String>, ApiError> {
+    ) -> Result<Option<Statement>, ApiError> {
         let now = self.service.time().subscription_time().await?;
         let is_visible = match payee.id {
             SubscriptionId::Space(_) => !payee.lifecycle.is_on_hold(),
@@ -183,11 +189,11 @@ impl Pages {
         }
 
         let reader = Reader::of(&payee.id, false);
-        let standing = self
+        let statement = self
             .service
-            .standings()
+            .statements()
             .for_reader(reader, payee, now)
             .await?;
-        Ok(standing.describe_amount_due())
+        Ok(Some(statement))
     }
 }

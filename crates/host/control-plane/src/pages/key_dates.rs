@@ -1,6 +1,6 @@
-//! The dates with which a page begins.
+//! Labels the dates with which a page begins.
 
-use billing::standing::Standing;
+use billing::statement::Statement;
 use minca_hosting::retention::Cause;
 
 use crate::wording::FormatNumber;
@@ -10,23 +10,19 @@ const KEPT: &str = "Data kept until";
 /// A label and its date.
 pub(super) type KeyDate = (&'static str, String);
 
-/// Returns the dates of the notice that deletes data first. A space that the account has left or
-/// lost needs no action, so its notice does not count.
-pub(super) fn of_notices(standing: &Standing, now: u64) -> Vec<KeyDate> {
-    let notices = standing.notices.iter().map(|stated| stated.notice);
-    let first = notices
-        .filter(|notice| !matches!(notice.cause, Cause::Removed | Cause::PassDeleted))
-        .filter(|notice| !standing.kept_by_others.contains(notice))
-        .min_by_key(|notice| notice.delete_at);
-    let Some(notice) = first else {
-        return Vec::new();
+/// Returns the dates of the statement's most urgent notice.
+pub(super) fn of_notices(statement: &Statement, now: u64) -> Vec<KeyDate> {
+    let Some(notice) = statement.urgent_notice() else {
+        return without_notice(statement, now);
     };
 
     let kept = (KEPT, notice.delete_at.long_date());
     match notice.cause {
         // An idle account stays online until its deletion.
         Cause::Idle => vec![kept],
-        cause if cause.affects_all_spaces() => vec![offline(notice.ends_at, now), kept],
+        cause if cause.affects_all_spaces() || statement.is_space() => {
+            vec![offline(notice.ends_at, now), kept]
+        }
         _ => vec![
             ("Some data offline from", notice.ends_at.long_date()),
             ("That data kept until", kept.1),
@@ -35,14 +31,24 @@ pub(super) fn of_notices(standing: &Standing, now: u64) -> Vec<KeyDate> {
 }
 
 /// Like [`of_notices`], with labels that do not reveal a cause.
-pub(super) fn for_stranger(standing: &Standing, now: u64) -> Vec<KeyDate> {
-    let offline = standing.offline_at().map(|at| offline(at, now));
-    let kept = standing.delete_at().map(|at| (KEPT, at.long_date()));
-    offline.into_iter().chain(kept).collect()
+pub(super) fn for_stranger(statement: &Statement, now: u64) -> Vec<KeyDate> {
+    match statement.offline_at().zip(statement.delete_at()) {
+        Some((offline_at, delete_at)) => {
+            vec![offline(offline_at, now), (KEPT, delete_at.long_date())]
+        }
+        None => without_notice(statement, now),
+    }
+}
+
+/// The shared-space limit has its date before any notice opens.
+fn without_notice(statement: &Statement, now: u64) -> Vec<KeyDate> {
+    let limit_at = statement.space.limit_at;
+    let limit_at = limit_at.filter(|_| !statement.is_in_service() && statement.is_selling);
+    limit_at.map(|at| offline(at, now)).into_iter().collect()
 }
 
 /// Labels the time `at`, when everything goes or went offline.
-pub(super) fn offline(at: u64, now: u64) -> KeyDate {
+fn offline(at: u64, now: u64) -> KeyDate {
     let label = if at <= now {
         "Offline since"
     } else {

@@ -6,12 +6,12 @@
 mod checkout_return;
 mod home;
 mod key_dates;
+mod ledger_lines;
 mod payee;
 mod payment_estimates;
 mod payment_page;
 mod reminders;
 mod routes;
-mod statement;
 mod subscription_page;
 mod subscription_view;
 

@@ -96,16 +96,24 @@ impl Pages {
                 let found = service.notices().payee_for(&space).await?;
                 (found.filter(is_lapsed), NoPayee::Space)
             }
-            SubscriptionId::Space(space) => {
+            SubscriptionId::Space(_) => {
                 let found = store.subscription(&named).await?;
                 if found.as_ref().is_none_or(|found| found.pass.is_none())
-                    && self.needs_own_payment(space, now).await?
+                    && store.deleted_at(&named, now).await?.is_none()
                 {
-                    let subscription = service.ledgers().with_ledger(named, found, now).await?;
-                    return Ok(Ok(Payee {
-                        subscription,
-                        may_see_details: false,
-                    }));
+                    let ledgers = service.ledgers();
+                    let subscription = ledgers.with_ledger(named, found.clone(), now).await?;
+                    let statements = service.statements();
+                    if statements
+                        .without_quote(&subscription, now)
+                        .await?
+                        .is_payable
+                    {
+                        return Ok(Ok(Payee {
+                            subscription,
+                            may_see_details: false,
+                        }));
+                    }
                 }
                 (found, NoPayee::Space)
             }
@@ -138,23 +146,6 @@ impl Pages {
         Ok(Err(subscription
             .data_deleted_at()
             .map_or(refusal, NoPayee::Deleted)))
-    }
-
-    /// Whether the host has the data of `space`, and the shared-space limit requires it to pay for
-    /// itself.
-    async fn needs_own_payment(&self, space: ContentId, now: u64) -> Result<bool, StoreError> {
-        let service = &*self.service;
-        let status = service.shared_space_status(space).await?;
-        let is_over = status
-            .and_then(|status| status.limit?.report(space))
-            .is_some();
-
-        let id = SubscriptionId::Space(space);
-        Ok(is_over
-            && service
-                .policy()
-                .allows_space(service.store.subscription(&id).await?.as_ref())
-            && service.store.deleted_at(&id, now).await?.is_none())
     }
 
     /// Whether the holder of `link` is entitled to the balance and size of the subscription `id`.

@@ -2,7 +2,7 @@
 //! and size.
 
 use billing::offline::Forecast;
-use billing::standing::Standing;
+use billing::statement::Statement;
 use billing::subscription::Subscription;
 use minca_hosting::billing::Money;
 use minca_hosting::status::Quote;
@@ -32,16 +32,21 @@ impl Pages {
     pub(super) async fn details(
         &self,
         subscription: &Subscription,
-        standing: &Standing,
+        statement: &Statement,
         quote: &Quote,
         amounts: &[Money],
         now: u64,
     ) -> Result<Details, ApiError> {
         let service = &*self.service;
         let ledgers = service.ledgers();
-        let forecasts =
-            Box::pin(ledgers.forecast(subscription, quote, &standing.deleted_spaces, amounts, now))
-                .await?;
+        let forecasts = Box::pin(ledgers.forecast(
+            subscription,
+            quote,
+            &statement.deleted_spaces,
+            amounts,
+            now,
+        ))
+        .await?;
         let terms = forecasts.iter().find_map(|forecast| *forecast);
         let terms = terms.map(|forecast| forecast.terms);
 
@@ -72,9 +77,8 @@ impl Pages {
             shareable_url = Some(format!("{}{PAY_PATH}?{query}", self.settings.url));
         }
 
-        let balance = subscription.ledger.balance().amount(now);
         Ok(Details {
-            balance: balance.micros().dollars(2),
+            balance: statement.balance.micros().dollars(2),
             usage: terms.map(|terms| {
                 (
                     terms.bytes.size(),
@@ -84,15 +88,6 @@ impl Pages {
             estimates,
             shareable_url,
         })
-    }
-}
-
-/// Returns the smallest payment that covers what the subscription owes.
-pub(super) fn smallest_useful_payment(standing: &Standing, minimum: Money) -> Money {
-    match standing.amount_due {
-        Some(amount) => amount,
-        None if standing.debt >= minimum => standing.debt.next_dollar(),
-        None => minimum,
     }
 }
 

@@ -9,7 +9,7 @@ use axum::extract::{FromRequest, Query, Request};
 use axum::http::{Method, StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
 use billing::reader::Reader;
-use billing::standing::Standing;
+use billing::statement::Statement;
 use limits::AddressKey;
 use minca_hosting::billing::Money;
 use minca_hosting::payment::{PayError, PayRequest, PaymentMethod};
@@ -23,7 +23,7 @@ use serde::Deserialize;
 
 use super::key_dates::{self, KeyDate};
 use super::payee::{NoPayee, Payee};
-use super::payment_estimates::{Details, smallest_useful_payment, suggested_amounts};
+use super::payment_estimates::{Details, suggested_amounts};
 use super::{Pages, page};
 use crate::billing::{NextStep, Source};
 use crate::http::ApiError;
@@ -46,8 +46,8 @@ struct PaymentPage<'a> {
     terms: &'a str,
     privacy: &'a str,
     beneficiary: Beneficiary,
-    /// The subscription's standing, with only the notices that the visitor may see.
-    standing: Standing,
+    /// The subscription's statement, with only the notices that the visitor may see.
+    statement: Statement,
     /// Those notices in words. A visitor without the token `v` gets only their dates.
     notices: Vec<String>,
     dates: Vec<KeyDate>,
@@ -186,53 +186,46 @@ impl Pages {
         let prices = prices.ok_or(PayError::NotOffered)?;
 
         let reader = Reader::of(&subscription.id, payee.may_see_details);
-        let mut standing = service
-            .standings()
+        let mut statement = service
+            .statements()
             .for_reader(reader, subscription, now)
             .await?;
         let is_stated = service
-            .backups()
+            .statements()
             .commit_to_dates(subscription)
             .await
             .is_ok();
-        standing
+        statement
             .notices
             .retain(|stated| is_stated && is_visible(stated.notice.cause, link, payee));
 
-        let mut dates = if payee.may_see_details {
-            key_dates::of_notices(&standing, now)
+        let dates = if payee.may_see_details {
+            key_dates::of_notices(&statement, now)
         } else {
-            key_dates::for_stranger(&standing, now)
+            key_dates::for_stranger(&statement, now)
         };
-        if let SubscriptionId::Space(space) = subscription.id
-            && dates.is_empty()
-            && !standing.is_in_service()
-        {
-            let status = service.shared_space_status(space).await?;
-            let over = status.and_then(|status| status.limit?.report(space));
-            dates.extend(over.map(|over| key_dates::offline(over.until, now)));
-        }
 
-        let smallest = smallest_useful_payment(&standing, minimum);
+        let smallest = statement.smallest_payment(minimum);
         let chosen = next_step.as_ref().map(|(amount, _)| *amount);
         let mut notices = Vec::new();
         let mut offer = None;
         let mut details = None;
         if payee.may_see_details {
             notices.extend(
-                standing
+                statement
                     .notices
                     .iter()
-                    .map(|stated| describe(stated, &standing)),
+                    .map(|stated| describe(stated, &statement)),
             );
-            notices.extend(standing.describe_deleted_spaces());
+            notices.extend(statement.describe_deleted_spaces());
             let quote = Box::pin(service.ledgers().quote(subscription, None, now)).await?;
             let amounts = chosen.map_or_else(|| suggested_amounts(smallest), |amount| vec![amount]);
-            details =
-                Some(Box::pin(self.details(subscription, &standing, &quote, &amounts, now)).await?);
+            details = Some(
+                Box::pin(self.details(subscription, &statement, &quote, &amounts, now)).await?,
+            );
             offer = quote.offer.map(|(amount, _)| amount);
         } else {
-            notices.extend(standing.describe_dates(u64::long_date));
+            notices.extend(statement.describe_dates(u64::long_date));
         }
 
         let mut examples = Vec::new();
@@ -244,7 +237,7 @@ impl Pages {
         }
 
         // Do not suggest the amount of the debt to a stranger, because it reveals the balance.
-        let public_amount = standing.amount_due.unwrap_or(minimum);
+        let public_amount = statement.amount_due.unwrap_or(minimum);
         let suggested = if payee.may_see_details {
             smallest
         } else {
@@ -265,8 +258,8 @@ impl Pages {
                 _ if payee.may_see_details => Beneficiary::OwnAccount,
                 _ => Beneficiary::LinkedAccount,
             },
-            low_amount: chosen.filter(|chosen| Some(*chosen) < standing.amount_due),
-            standing,
+            low_amount: chosen.filter(|chosen| Some(*chosen) < statement.amount_due),
+            statement,
             notices,
             dates,
             has_own_page: payee.may_see_details && service.sends_reminders(),
@@ -318,14 +311,6 @@ impl Pages {
             .cashier
             .start_payment(id, request, source, client)
             .await?;
-
-        if matches!(id, SubscriptionId::Space(_)) && payee.subscription.pass.is_none() {
-            self.service
-                .ledgers()
-                .update_lifecycle(&id, |lifecycle| lifecycle.is_pass_requested = true)
-                .await?;
-            self.service.backups().back_up_for_request(&id).await?;
-        }
         Ok((amount, step))
     }
 }
@@ -334,15 +319,16 @@ impl Pages {
 fn is_visible(cause: Cause, link: &Link, payee: &Payee) -> bool {
     match link.space {
         _ if payee.may_see_details => true,
+        _ if matches!(payee.subscription.id, SubscriptionId::Space(_)) => true,
         Some(_) => cause == Cause::Lapsed,
         None => cause.is_undone_by_payment(),
     }
 }
 
-fn describe(stated: &StatedNotice, standing: &Standing) -> String {
+fn describe(stated: &StatedNotice, statement: &Statement) -> String {
     let notice = &stated.notice;
-    let text = standing.describe_notice(notice, u64::long_date) + &name_spaces(&stated.spaces);
-    match standing.describe_futile_payment(notice) {
+    let text = statement.describe_notice(notice, u64::long_date) + &name_spaces(&stated.spaces);
+    match statement.describe_futile_payment(notice) {
         Some(warning) => format!("{text} {warning}"),
         None => text,
     }

@@ -143,11 +143,22 @@ async fn confirm(
             return Ok(Page::Confirmed);
         }
     } else if matches!(account, SubscriptionId::Account(_)) {
-        let stored = service.store.subscription(account).await?;
-        let earlier = stored.map(|found| found.lifecycle.actions);
-        let known = service.notices().progress_of_addresses(account).await?;
-        has_others = known.iter().any(|address| !address.is_payer());
-        recipient.progress = Progress::new(&id, &earlier.unwrap_or_default(), has_others);
+        let mut earlier = Vec::new();
+        let mut keys = vec![*account];
+        if let Some(stored) = service.store.subscription(account).await? {
+            let others = service.ledgers().stored_keys(&stored).await?;
+            for key in others.into_iter().chain([stored]) {
+                keys.extend((key.id != *account).then_some(key.id));
+                earlier.extend(key.lifecycle.actions);
+            }
+        }
+        for key in &keys {
+            let known = service.recipients_of(key).await?;
+            has_others |= known
+                .iter()
+                .any(|other| !other.progress.is_payer() && other.address != recipient.address);
+        }
+        recipient.progress = Progress::new(&id, &earlier, has_others);
     }
 
     let row = recipient.to_row(id, recipient.seal(&id, secret)?, secret);

@@ -9,6 +9,7 @@ use axum::Form;
 use axum::extract::{FromRequest, Query, Request};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
+use billing::customer::Customer;
 use billing::subscription::Subscription;
 use limits::AddressKey;
 use minca_hosting::billing::Money;
@@ -140,23 +141,24 @@ impl Pages {
             return Err(ApiError::new(StatusCode::FORBIDDEN, message));
         }
 
-        let mut renewals = subscription.lifecycle.renewals.iter();
-        let renewal = renewals.find(|renewal| Some(&*renewal.id) == cancel);
+        let keys = service.ledgers().stored_keys(&subscription).await?;
+        let renewals = Customer::of(&subscription, &keys, (service.clock)()).renewals();
+        let mut renewals = renewals.into_iter();
+        let renewal = renewals.find(|(_, renewal)| Some(&*renewal.id) == cancel);
         if is_post {
             let mut target = format!("{SUBSCRIPTION_PATH}?t={token}");
-            if let Some(renewal) = renewal {
+            if let Some((key, renewal)) = renewal {
                 let payments = service.payments();
-                let cancelled =
-                    payments.cancel_on_request(&subscription, renewal, &holder.recipient);
+                let cancelled = payments.cancel_on_request(key, renewal, &holder.recipient);
                 Box::pin(cancelled).await?;
-                service.reviewer().review_now(&subscription.id).await?;
+                service.reviewer().review_now(&key.id).await?;
                 target = format!("{target}&cancelled={}", encode_uri_component(&renewal.id));
             }
             return Ok(Redirect::to(&target).into_response());
         }
 
         Ok(match renewal {
-            Some(renewal) => {
+            Some((_, renewal)) => {
                 let question = CancelPage {
                     host_name: &self.settings.name,
                     contact: &self.settings.contact,

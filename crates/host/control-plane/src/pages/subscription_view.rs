@@ -1,25 +1,23 @@
-//! Composes the page on which a subscriber reads the standing, the ledger and the spaces.
+//! Composes the page on which a subscriber reads the statement, the ledgers and the spaces.
 
 use askama::Template;
-use billing::reader::{Payments, Reader};
-use billing::standing::Standing;
-use billing::subscription::{Renewal, Subscription};
-use billing::usage::{PassState, RequestedSpace};
+use billing::reader::Reader;
+use billing::statement::{Advice, KeyBalance, MonthlyPayment, Statement};
+use billing::subscription::Subscription;
 use minca_hosting::billing::Money;
-use minca_hosting::retention::Cause;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use super::Pages;
 use super::key_dates::{self, KeyDate};
-use super::statement::{self, Line};
+use super::ledger_lines::{self, Line};
 use crate::http::ApiError;
 use crate::links::{Holder, PAY_PATH};
 use crate::wording::{
     FormatMoney, FormatNumber, PriceList, name_spaces, name_subscription, short_id,
 };
 
-/// How many lines of the statement the page shows.
+/// How many lines of a ledger the page shows.
 const MAX_LINES: usize = 200;
 
 #[derive(Template)]
@@ -29,10 +27,8 @@ pub(super) struct SubscriptionPage<'a> {
     contact: &'a str,
     token: &'a str,
     id: SubscriptionId,
-    /// `None` on a space's page, which anyone can get.
-    payments: Option<Payments<'a>>,
     name: String,
-    standing: Standing,
+    statement: Statement,
     /// What needs the subscriber's attention.
     warnings: Vec<String>,
     /// Empty if no notice needs action, or if its dates are not backed up.
@@ -53,6 +49,12 @@ pub(super) struct SubscriptionPage<'a> {
     spaces: Vec<Space>,
     /// The size of the list of spaces itself.
     carry_space_bytes: u64,
+    /// One for each key of the customer. Empty on a space's page, which anyone can get.
+    ledgers: Vec<Ledger>,
+}
+
+struct Ledger {
+    key: KeyBalance,
     lines: Vec<Line>,
     has_older_lines: bool,
 }
@@ -78,9 +80,8 @@ impl Pages {
         let now = service.time().subscription_time().await?;
         // A payer's address gets no link to this page.
         let reader = Reader::of(id, true);
-        let payments = reader.payments(subscription);
-        let standing = service
-            .standings()
+        let statement = service
+            .statements()
             .for_reader(reader, subscription, now)
             .await?;
 
@@ -88,26 +89,27 @@ impl Pages {
         warnings.extend(policy.schedule().announcement(u64::long_date));
         let mut outlook = None;
         let mut dates = Vec::new();
-        if standing.notices.is_empty() {
-            outlook = Some(standing.describe_outlook(u64::long_date));
+        if statement.notices.is_empty() {
+            dates = key_dates::of_notices(&statement, now);
+            outlook = Some(statement.describe_outlook(u64::long_date));
         } else if service
-            .backups()
+            .statements()
             .commit_to_dates(subscription)
             .await
             .is_ok()
         {
-            dates = key_dates::of_notices(&standing, now);
-            warnings.extend(standing.notices.iter().map(|stated| {
+            dates = key_dates::of_notices(&statement, now);
+            warnings.extend(statement.notices.iter().map(|stated| {
                 let spaces = name_spaces(&stated.spaces);
-                standing.describe_with_remedy(&stated.notice, &spaces, None, u64::long_date)
+                statement.describe_with_remedy(&stated.notice, &spaces, None, u64::long_date)
             }));
         } else {
             let text = "Some data is or will be offline. The host cannot state the dates at the \
                 moment, so reload this page later.";
             warnings.push(text.to_owned());
         }
-        warnings.extend(standing.describe_deleted_spaces());
-        let failed = payments.and_then(|payments| payments.failed(now));
+        warnings.extend(statement.describe_deleted_spaces());
+        let failed = statement.payments.failed.as_ref();
         warnings.extend(failed.map(|failed| {
             let date = failed.at.long_date();
             format!("A payment of ${} failed on {date}.", failed.amount)
@@ -125,79 +127,82 @@ impl Pages {
         let usage = service.notices().usage_of(subscription).await?;
         let mut spaces = Vec::new();
         for passed in &usage.passed {
-            let is_deleted = standing.deleted_spaces.contains(&passed.space);
-            let is_over_limit = standing.notices.iter().any(|stated| {
-                stated.notice.cause == Cause::SharedSpaceLimit
-                    && stated.spaces.contains(&passed.space)
-            });
+            let is_deleted = statement.deleted_spaces.contains(&passed.space);
+            let is_over_limit = statement.must_pay_for_itself(passed);
             spaces.push(Space {
                 id: passed.space,
-                state: describe_space(passed, &standing, is_over_limit, now),
+                state: statement.describe_space(passed),
                 bytes: if is_deleted { 0 } else { passed.bytes },
                 pay_url: pay_url(&SubscriptionId::Space(passed.space), is_over_limit)?,
             });
         }
 
-        let mut lines = Vec::new();
-        if let Some(payments) = payments {
-            lines = statement::lines(service.store.ledger_entries(payments.ledger()).await?, now);
+        let mut ledgers = Vec::new();
+        for key in &statement.payments.keys {
+            let mut lines = ledger_lines::lines(service.store.ledger_entries(&key.id).await?, now);
+            let has_older_lines = lines.len() > MAX_LINES;
+            lines.truncate(MAX_LINES);
+            ledgers.push(Ledger {
+                key: *key,
+                lines,
+                has_older_lines,
+            });
         }
-        let has_older_lines = lines.len() > MAX_LINES;
-        lines.truncate(MAX_LINES);
         Ok(SubscriptionPage {
             host_name: &self.settings.name,
             contact: &self.settings.contact,
             token,
             id: *id,
-            payments,
             name: name_subscription(id),
             warnings,
             outlook,
             dates,
             cancelled: None,
-            balance: policy
-                .pricing
-                .map(|_| subscription.ledger.balance().amount(now)),
+            balance: policy.pricing.map(|_| statement.balance),
             price: PriceList::for_subscription(&policy, id)
-                .filter(|_| standing.is_selling)
+                .filter(|_| statement.is_selling)
                 .map(|prices| prices.summary()),
             includes_tax: service.includes_tax(),
-            pay_url: pay_url(id, standing.is_payable)?,
+            pay_url: pay_url(id, statement.is_payable)?,
             instructions: self
                 .cashier
                 .manual_payment_instructions(id)
-                .filter(|_| standing.is_payable),
+                .filter(|_| statement.is_payable),
             manage_url: service.manage_url(),
             spaces,
             carry_space_bytes: usage.carry_space_bytes,
-            lines,
-            has_older_lines,
-            standing,
+            ledgers,
+            statement,
         })
     }
 }
 
 impl SubscriptionPage<'_> {
-    fn has_renewal(&self) -> bool {
-        self.payments
-            .is_some_and(|payments| !payments.renewals().is_empty())
+    fn has_lines(&self) -> bool {
+        self.ledgers.iter().any(|ledger| !ledger.lines.is_empty())
     }
 
-    fn is_cancelling(&self, renewal: &Renewal) -> bool {
-        self.payments
-            .is_some_and(|payments| payments.must_cancel(renewal))
+    fn describe_payment(&self, payment: &MonthlyPayment) -> String {
+        payment.describe(u64::long_date)
     }
 
     /// Confirms a cancellation, unless that payment goes on.
     fn confirmation(&self) -> Option<&'static str> {
-        let id = self.cancelled?;
-        let mut renewals = self.payments?.renewals().iter();
-        match renewals.find(|renewal| renewal.id == id) {
+        match self.statement.payments.find(self.cancelled?) {
             None => Some("The monthly payment is cancelled. Your balance stays."),
-            Some(renewal) if self.is_cancelling(renewal) => {
+            Some(payment) if payment.is_cancelling => {
                 Some("We have your cancellation, and are passing it on to the payment provider.")
             }
             Some(_) => None,
+        }
+    }
+
+    /// Whether a payment for a space matters more than one into this balance.
+    fn is_space_first(&self) -> bool {
+        match self.statement.advice() {
+            Advice::PayForSpace => true,
+            Advice::Pay | Advice::AddHost => false,
+            _ => self.unpaid_space().is_some(),
         }
     }
 
@@ -205,39 +210,5 @@ impl SubscriptionPage<'_> {
     fn unpaid_space(&self) -> Option<(String, &str)> {
         let mut spaces = self.spaces.iter();
         spaces.find_map(|space| Some((short_id(&space.id), space.pay_url.as_deref()?)))
-    }
-
-    fn describe_renewal(&self, renewal: &Renewal) -> String {
-        let text = if self.is_cancelling(renewal) {
-            "The host is cancelling it. Until the payment provider has confirmed that, it may still \
-             be collected."
-        } else if renewal.is_paused {
-            "It is paused, and nothing is collected."
-        } else if renewal.is_failing {
-            "Its last payment has failed."
-        } else if renewal.is_unpaid {
-            "Its last payment is on its way."
-        } else {
-            return format!("The next one is due on {}.", renewal.next_at.long_date());
-        };
-        text.to_owned()
-    }
-}
-
-/// Labels a space. "Not hosted" refers to this subscription: another one may host the space.
-fn describe_space(
-    passed: &RequestedSpace,
-    standing: &Standing,
-    is_over_limit: bool,
-    now: u64,
-) -> &'static str {
-    match passed.state {
-        _ if standing.deleted_spaces.contains(&passed.space) => "Deleted",
-        _ if passed.is_suspended => "Suspended by the host",
-        _ if passed.self_funded_until > now && is_over_limit => "Must pay for itself",
-        _ if passed.self_funded_until > now => "Pays for itself",
-        PassState::Hosted if standing.is_in_service() && !passed.is_stopped => "Hosted",
-        PassState::Waiting => "Waiting to be hosted",
-        _ => "Not hosted",
     }
 }

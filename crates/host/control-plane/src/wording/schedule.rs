@@ -5,6 +5,7 @@ use std::time::Duration;
 use billing::commitments::Commitments;
 use billing::policy::Policy;
 use billing::price::{Price, Rise};
+use billing::statement::Statement;
 use billing::subscription::Subscription;
 use minca_hosting::billing::Money;
 use minca_hosting::policy::FreeTier;
@@ -112,6 +113,7 @@ pub(crate) fn describe_own_rise(
     rise: &Rise,
     policy: &Policy,
     subscription: &Subscription,
+    statement: &Statement,
     bytes: u64,
     now: u64,
 ) -> String {
@@ -129,17 +131,18 @@ pub(crate) fn describe_own_rise(
         ));
     }
 
-    let projection = subscription.project(policy, now);
-    let balance = subscription.ledger.balance().amount(now);
+    let balance = statement.balance;
     sentences.push(format!("The balance is {}.", balance.micros().dollars(2)));
-    if new > Money::ZERO && projection.paid_until > now {
+    if new > Money::ZERO && statement.paid_until > now {
         sentences.push(format!(
             "With this change, the paid time is expected to run out on {}.",
-            projection.paid_until.long_date()
+            statement.paid_until.long_date()
         ));
     } else if old == Money::ZERO
         && new > Money::ZERO
-        && let Some(at) = projection.quota_applies_at(bytes, policy)
+        && let Some(at) = subscription
+            .project(policy, now)
+            .quota_applies_at(bytes, policy)
     {
         sentences.push(format!(
             "Without a payment, the largest spaces are expected to go offline on {}.",
@@ -150,10 +153,8 @@ pub(crate) fn describe_own_rise(
     if matches!(id, SubscriptionId::Space(_)) {
         // Anyone can get a space's mails, so they do not say who pays how much.
         sentences.push("Any monthly payment keeps its amount, so it may be too small.".to_owned());
-    } else if subscription.lifecycle.renews() && projection.renews_at.is_none() {
-        let working = subscription.lifecycle.renewals.iter();
-        let working = working.filter(|renewal| renewal.is_working());
-        let total = working.fold(Money::ZERO, |sum, renewal| sum + renewal.amount);
+    } else if statement.renews && !statement.is_cost_covered {
+        let total = statement.payments.monthly_total();
         sentences.push(format!(
             "The monthly payment of ${total} keeps its amount, and will be too small: it must be at \
              least ${}.",

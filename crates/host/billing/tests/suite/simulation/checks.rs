@@ -35,6 +35,8 @@ struct Told {
     lapses_at: Option<u64>,
     /// When the first final warning was mailed.
     warned_at: Option<u64>,
+    /// Whether the last mail said that a monthly payment has failed.
+    knows_of_failure: bool,
 }
 
 impl Memory {
@@ -52,7 +54,7 @@ impl Host {
         );
     }
 
-    fn ensure(&self, holds: bool, problem: &str) {
+    pub(super) fn ensure(&self, holds: bool, problem: &str) {
         if !holds {
             self.fail(problem);
         }
@@ -64,6 +66,7 @@ impl Host {
 
     pub(super) fn remember_posting(&mut self, index: usize, event: Event) {
         self.memory.forget_predictions();
+        self.promises.forget();
         let told = self.told(index);
         told.paid = told.paid + event.amount();
         told.largest = told.largest.max(event.amount());
@@ -71,9 +74,24 @@ impl Host {
     }
 
     pub(super) fn remember_mail(&mut self, index: usize, reminder: &Reminder) {
+        self.told(index).knows_of_failure = reminder.is_renewal_failing;
         if matches!(reminder.notice, Some((_, Urgency::Final))) {
             let now = self.now;
             self.told(index).warned_at.get_or_insert(now);
+        }
+    }
+
+    /// Every address of an account hears that the card of the key `failing` has failed.
+    pub(super) fn check_failure_mails(&mut self, failing: usize) {
+        for index in 0..self.database.keys.len() {
+            let key = &self.database.keys[index];
+            if key.address.is_some() && key.row.as_ref().is_some_and(|row| row.carry.is_some()) {
+                let is_told = self.told(index).knows_of_failure;
+                self.ensure(is_told, "an address was not told of a failing card");
+                if index != failing {
+                    self.note("failing card of another key");
+                }
+            }
         }
     }
 
@@ -132,8 +150,23 @@ impl Host {
 
         let policy = self.policy.get();
         let expected = self.told(index).lapses_at;
-        let is_alone = self.database.keys.len() == 1;
-        match (stopped, row.lifecycle.stopped.map(|ending| ending.cause)) {
+        let cause = row.lifecycle.stopped.map(|ending| ending.cause);
+        if cause == Some(Cause::Lapsed) && stopped.is_some_and(|old| old.cause == Cause::NotAllowed)
+        {
+            let is_funding = |other: &Subscription| {
+                let stop = other.lifecycle.ending();
+                stop.is_none_or(|stop| stop.cause == Cause::NotAllowed)
+                    && other.lifecycle.left_at.is_none()
+                    && !other.lifecycle.is_on_hold()
+                    && other.ledger.balance().amount(self.now) > Money::ZERO
+            };
+            let is_paid = self.database.attached().any(is_funding);
+            self.ensure(!is_paid, "a readmitted customer with money has lapsed");
+        }
+        match (stopped, cause) {
+            (None, Some(Cause::NotAllowed)) if self.database.attached().count() > 1 => {
+                self.note("denial of several keys");
+            }
             (None, Some(Cause::Lapsed)) => {
                 self.note("lapse");
                 let has_money = |row: &Subscription| {
@@ -145,9 +178,8 @@ impl Host {
                     || (row.lifecycle.left_at.is_none()
                         && self.database.attached().any(is_funding));
                 self.ensure(!is_paid, "a customer with money has lapsed");
-                // A denial ends the paying key's service first, and another key then lapses.
                 self.ensure(
-                    expected.is_none_or(|at| at <= self.now) || !row.is_allowed(&policy),
+                    expected.is_none_or(|at| at <= self.now),
                     "a service has lapsed before its date",
                 );
                 if expected.is_some_and(|at| self.now <= at + 1) {
@@ -162,12 +194,9 @@ impl Host {
                 );
             }
             (Some(_), None) => self.note("return"),
-            // Several keys each get an overdraft, of which the stated date counts only the last.
-            (None, None)
-                if is_alone && row.is_served() && policy.price_changes.announced.is_none() =>
-            {
+            (None, None) if row.is_served() && policy.price_changes.announced.is_none() => {
                 self.ensure(
-                    expected.is_none_or(|at| self.now <= at),
+                    expected.is_none_or(|at| self.clocks.now <= at),
                     "a service has outlasted its date",
                 );
             }
@@ -212,6 +241,14 @@ impl Host {
         };
         let charged = self.database.attached().filter(is_charged);
         self.ensure(charged.count() <= 1, "a customer pays twice");
+
+        let rows = || self.database.attached();
+        let disputed_at = rows().filter_map(|row| row.ledger.disputed_at()).max();
+        let mut renewals = rows().flat_map(|row| &row.lifecycle.renewals);
+        self.ensure(
+            renewals.all(|renewal| renewal.is_paused || Some(renewal.started_at) > disputed_at),
+            "a card is charged after a dispute",
+        );
 
         if !policy.schedule().is_selling() {
             let is_collected = self.database.attached().any(|row| row.lifecycle.renews());

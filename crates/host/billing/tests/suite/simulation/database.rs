@@ -3,6 +3,7 @@
 use billing::facts::{Facts, Need};
 use billing::ledger::{Entry, Event, LedgerState, Posting, Terms};
 use billing::reminder::Progress;
+use billing::space_service::SpaceService;
 use billing::subscription::Subscription;
 use billing::usage::{OfflineSpace, PassChange, PassState, RequestedSpace, Usage};
 use billing::writes::Write;
@@ -112,6 +113,16 @@ impl Database {
             Need::Addresses => facts.addresses = Some(key.address.iter().cloned().collect()),
             Need::IsUsable => facts.is_usable = Some(true),
             Need::MayChargeLess(id) => drop(facts.may_charge_less.insert(id, true)),
+            // No other customer hosts these spaces, and every payment settles at once.
+            Need::AreOnline(spaces) => {
+                let offline = spaces.into_iter().map(|space| (space, false));
+                facts.is_online.extend(offline);
+            }
+            Need::IsSettled(debit) => drop(facts.is_settled.insert(debit, true)),
+            Need::SpaceService(_) => {
+                let is_online = self.attached().any(Subscription::is_served);
+                facts.space_service = Some(SpaceService::new(is_online, None, None));
+            }
         }
     }
 

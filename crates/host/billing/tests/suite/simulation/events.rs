@@ -68,7 +68,8 @@ impl Host {
     }
 
     /// Runs the jobs after an event, which outdates what was predicted without it.
-    fn react(&mut self) {
+    pub(super) fn react(&mut self) {
+        self.promises.forget();
         self.memory.forget_predictions();
         self.database.update_offline_times(self.now);
         self.database.request_reviews();
@@ -107,7 +108,7 @@ impl Host {
 
     fn act(&mut self, index: usize) {
         let is_selling = self.policy.get().schedule().is_selling();
-        match self.rng.random_range(0..24) {
+        match self.rng.random_range(0..29) {
             0..3 if is_selling => self.pay(index),
             3..6 if is_selling => self.pay_quote(index),
             6 if is_selling => self.pay_monthly(index),
@@ -119,6 +120,14 @@ impl Host {
             16 if !is_selling || self.rng.random_bool(0.7) => self.decide_closing(),
             17..21 => self.decide_for_customer(index),
             21..24 => self.break_clock(),
+            24..27 => self.follow_advice(index),
+            27 if is_selling => self.fail_card(index),
+            28 if self.database.attached().count() > 1 => {
+                self.note("one key leaves");
+                let policy = self.policy.get();
+                let now = self.now;
+                self.row(index).leave(&policy, now);
+            }
             0..3 => self.decide_closing(),
             _ => {}
         }
@@ -187,6 +196,26 @@ impl Host {
         self.row(index).lifecycle.renewals.push(renewal);
     }
 
+    /// Starts a monthly payment whose card fails.
+    fn fail_card(&mut self, index: usize) {
+        if self.row(index).lifecycle.left_at.is_some() {
+            return;
+        }
+        self.pay_monthly(index);
+        let renewal = self.row(index).lifecycle.renewals.last_mut().unwrap();
+        renewal.is_failing = true;
+        self.react();
+        if self
+            .row(index)
+            .lifecycle
+            .renewals
+            .iter()
+            .any(|renewal| renewal.is_failing)
+        {
+            self.check_failure_mails(index);
+        }
+    }
+
     fn reverse(&mut self, index: usize) {
         let mut entries = self.database.keys[index].entries.iter();
         if let Some(entry) = entries.rfind(|entry| matches!(entry.event, Event::Payment(_))) {
@@ -195,7 +224,7 @@ impl Host {
     }
 
     /// A device syncs, which also shows that the account is in use.
-    fn resize(&mut self) {
+    pub(super) fn resize(&mut self) {
         if !self.database.attached().any(Subscription::is_served) {
             return;
         }
@@ -225,7 +254,12 @@ impl Host {
         row.lifecycle.pool = customer.dates_for_joining(row.id, &self.policy.get());
         if row.carry.is_some() && row.lifecycle.pool.is_some() {
             self.note("second key");
-            self.database.keys.push(Key::new(row));
+            let mut key = Key::new(row);
+            key.address = self.rng.random_bool(0.3).then(Progress::default);
+            self.database.keys.push(key);
+            if self.rng.random_bool(0.5) && self.policy.get().schedule().is_selling() {
+                self.pay(self.database.keys.len() - 1);
+            }
         }
     }
 

@@ -1,6 +1,5 @@
 //! The host's jobs: it follows its settings, reviews, mails, collects monthly payments and sweeps.
 
-use billing::allowances::LimitHits;
 use billing::closing::Closing;
 use billing::commitments::Commitments;
 use billing::customer::Customer;
@@ -9,7 +8,7 @@ use billing::ledger::Event;
 use billing::monthly_payments::{Adjustment, adjustments};
 use billing::policy::Policy;
 use billing::price::Price;
-use billing::reminder::Step;
+use billing::reminder::{Step, Surroundings};
 use billing::review::{Evidence, MAX_ROUNDS, Next, Reviewed, review};
 use billing::shared_policy::SharedPolicy;
 use billing::subscription::Subscription;
@@ -25,6 +24,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::checks::Memory;
 use super::database::Database;
+use super::statements::Promises;
 use super::{DAY, GB, HOUR, START};
 
 /// A review that asks to be repeated within a day is repeated this much later. Such polls would take
@@ -44,6 +44,7 @@ pub(super) struct Host {
     pub(super) policy: SharedPolicy,
     pub(super) database: Database,
     pub(super) memory: Memory,
+    pub(super) promises: Promises,
     /// What has happened, and on which day.
     pub(super) history: Vec<(u64, &'static str)>,
 }
@@ -78,6 +79,7 @@ impl Host {
             settings,
             database: Database::default(),
             memory: Memory::default(),
+            promises: Promises::default(),
             history: Vec::new(),
         }
     }
@@ -112,6 +114,7 @@ impl Host {
         let deadlines = jobs
             .chain(prices)
             .flatten()
+            .chain(self.promises.checks_after(self.now))
             .chain(renewals.map(|renewal| renewal.next_at));
         // What is overdue is waiting for something else.
         let deadlines = deadlines.map(|at| {
@@ -140,6 +143,7 @@ impl Host {
         }
         self.run_reviews();
         self.check_customer();
+        self.check_statements();
     }
 
     fn follow_settings(&mut self) {
@@ -158,6 +162,11 @@ impl Host {
             }
             self.database.request_reviews();
             self.memory.forget_predictions();
+            // Every statement has allowed for an announced rise.
+            let announced = before.price_changes.announced;
+            if announced.is_none_or(|rise| rise.at != self.now || rise.price != Price::of(&after)) {
+                self.promises.forget();
+            }
         }
     }
 
@@ -277,7 +286,8 @@ impl Host {
                 .retention
                 .notices()
                 .map(|notice| notice.ends_at + 1);
-            let ends = ends.chain([row.ledger.balance().depleted_at()]);
+            let balance = row.ledger.balance();
+            let ends = ends.chain([balance.depleted_at(), balance.lapses_at()]);
             ends.filter(|end| *end > now)
                 .fold(now + POLL_SECONDS, u64::min)
         });
@@ -316,16 +326,18 @@ impl Host {
     }
 
     fn send_mail(&mut self, index: usize) {
+        let around = Surroundings {
+            keys: self.database.attached().cloned().collect(),
+            bytes: self.charged_bytes(),
+            ..Surroundings::default()
+        };
         let key = &mut self.database.keys[index];
         let Some(progress) = &mut key.address else {
             return;
         };
-        let bytes = key.ledger.terms().bytes;
-        let hits = LimitHits::default();
         match progress.next_step(
             key.row.as_ref(),
-            bytes,
-            hits,
+            &around,
             &self.policy.get(),
             self.clocks.now,
         ) {

@@ -1,12 +1,14 @@
 //! Random life cycles of one customer on one host, without a database or HTTP.
 //!
 //! `database` stands in for the store, `host` for the leader's jobs, and `events` for the customer,
-//! the operator and the clock. `checks` has the invariants. `FIRST_SEED` repeats a failure.
+//! the operator and the clock. `checks` has the invariants, and `statements` compares what the
+//! customer is told with what happens. `FIRST_SEED` repeats a failure.
 
 mod checks;
 mod database;
 mod events;
 mod host;
+mod statements;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -64,6 +66,15 @@ fn a_thousand_life_cycles_keep_money_and_data() {
         "paused payment",
         "cancelled payment",
         "crash",
+        "stated end",
+        "stated end of several keys",
+        "stated end after a rise",
+        "advised payment",
+        "advised return",
+        "advised sync",
+        "futile payment",
+        "denial of several keys",
+        "failing card of another key",
     ] {
         assert!(counts.contains_key(what), "never reached: {what}");
     }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use billing::standing::ServiceState;
+use billing::statement::ServiceState;
 use control_plane::wording::{FormatMoney, FormatNumber};
 use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;

@@ -4,6 +4,7 @@
 
 mod cases;
 mod checks;
+mod kinds;
 mod mails;
 mod own_page;
 mod strangers;

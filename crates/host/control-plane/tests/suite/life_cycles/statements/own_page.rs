@@ -1,6 +1,6 @@
 //! Uses the page that a confirmed address can ask for, and compares it with what staff see.
 
-use billing::standing::ServiceState;
+use billing::statement::ServiceState;
 use control_plane::wording::{FormatMoney, FormatNumber};
 use serde_json::Value;
 

@@ -75,7 +75,8 @@ const ERASE_USAGE: [&str; 3] = [
 
 /// Erasure on request.
 impl Store {
-    /// Returns what [`Store::erase_subscriptions`] would delete and keep now. Changes nothing.
+    /// Returns what [`Store::erase_subscriptions`] would delete and keep now, for `ids` and the
+    /// other keys of their customers. Changes nothing.
     /// The store does not read access histories, so the caller adds [`KeepReason::NotAMember`] and
     /// [`KeepReason::Retained`].
     #[operation("subscriptions")]
@@ -179,12 +180,20 @@ impl Store {
 }
 
 async fn plan(tx: &mut Transaction<'_>, ids: &[SubscriptionId]) -> StoreResult<ErasurePlan> {
-    let ids: BTreeSet<_> = ids.iter().collect();
+    // The keys with one carry space are one customer. A key that joins after a preview changes this
+    // list, and so the plan's fingerprint.
+    let mut all = BTreeSet::from_iter(ids.iter().copied());
+    for id in ids {
+        let sql = "SELECT id FROM subscriptions
+            WHERE carry_space = (SELECT carry_space FROM subscriptions WHERE id = $1)";
+        all.extend(tx.fetch_all::<SubscriptionId>(sql, &[id]).await?);
+    }
+
     let mut found = Vec::new();
     let mut addresses = Vec::new();
     let mut held = BTreeSet::<ContentId>::new();
     let mut detached = Vec::new();
-    for &id in &ids {
+    for id in &all {
         let subscription: Option<Subscription> =
             tx.fetch_optional(subscriptions::BY_ID, &[id]).await?;
         let referrer = subscription.as_ref().and_then(Subscription::referrer_id);
@@ -192,9 +201,7 @@ async fn plan(tx: &mut Transaction<'_>, ids: &[SubscriptionId]) -> StoreResult<E
             tx.fetch_all::<ContentId>(subscriptions::HELD_SPACES, &[&referrer, id])
                 .await?,
         );
-        let sql = "SELECT id FROM subscriptions WHERE carry_space = $1";
-        let sharing: Vec<SubscriptionId> = tx.fetch_all(sql, &[&referrer]).await?;
-        detached.extend(referrer.filter(|_| sharing.iter().all(|other| ids.contains(other))));
+        detached.extend(referrer);
         let sql = "SELECT id FROM recipients WHERE subscription = $1";
         addresses.extend(tx.fetch_all::<ContentId>(sql, &[id]).await?);
         found.extend(subscription);
@@ -203,7 +210,7 @@ async fn plan(tx: &mut Transaction<'_>, ids: &[SubscriptionId]) -> StoreResult<E
     let mut spaces: Vec<PlannedSpace> = tx.fetch_all(PLANNED_SPACES, params).await?;
     spaces.sort_unstable_by_key(|planned| planned.space);
     Ok(ErasurePlan {
-        ids: ids.into_iter().copied().collect(),
+        ids: all.into_iter().collect(),
         subscriptions: found,
         recipients: addresses,
         spaces,

@@ -135,6 +135,7 @@ async fn a_second_subscription_to_a_carry_space_adds_no_allowance() {
         unpaid_from: 0,
         lapses_at: 0,
         projection: Default::default(),
+        disputed_at: None,
     });
     let mut second = Subscription::new(id(&Account::new(2)), 2);
     second.carry = Some(account.carry());

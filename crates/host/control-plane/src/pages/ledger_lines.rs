@@ -5,7 +5,7 @@ use minca_hosting::billing::Money;
 
 use crate::wording::FormatMoney;
 
-/// One line of a subscriber's statement.
+/// One line of a ledger on the subscriber's page.
 pub(super) struct Line {
     /// In seconds since 1970.
     pub(super) at: u64,
