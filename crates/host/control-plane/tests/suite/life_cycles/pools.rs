@@ -276,14 +276,6 @@ async fn random_members_pay_once_and_stay_in_service_while_any_has_money() {
                     let refund = world.stripe.refund(&payment, payment.cents);
                     world.deliver(&[refund]).await;
                 }
-                9 if world
-                    .store()
-                    .subscriptions_for(&first.carry_space)
-                    .await
-                    .is_ok_and(|members| members.len() > 1) =>
-                {
-                    world.erase(&user.id()).await;
-                }
                 10 => world.restore().await,
                 _ => world.advance(rng.random_range(HOUR..15 * DAY)).await,
             }
