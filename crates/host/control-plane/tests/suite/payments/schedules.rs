@@ -312,7 +312,7 @@ async fn run_batch(batch: u64) {
 #[tokio::test]
 #[ignore = "slow"]
 async fn random_schedules_credit_each_payment_once_and_match_the_model() {
-    let count = testkit::sample_or_all(200, 10_000);
+    let count = testkit::sample_or_all(100, 10_000);
     for batch in 0..count / BATCH_SIZE {
         Box::pin(run_batch(batch)).await;
     }

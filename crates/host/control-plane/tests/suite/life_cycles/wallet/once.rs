@@ -52,42 +52,50 @@ async fn one_transaction_pays_two_invoices_once_with_two_leaders() {
 
 #[tokio::test]
 #[ignore = "needs Anvil"]
+async fn a_crash_at_any_step_of_a_scan_credits_once() {
+    crash_at_each_step_of_a_scan(false).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
 async fn a_crash_at_any_step_of_a_scan_credits_once_even_if_the_database_is_lost() {
+    crash_at_each_step_of_a_scan(true).await;
+}
+
+async fn crash_at_each_step_of_a_scan(loses_database: bool) {
     let (_, node) = wallet_host().await;
     let user = User::new(1);
-    for loses_database in [false, true] {
-        for steps in 0.. {
-            let mut world = World::start(priced()).await;
-            use_receiver(&mut world, &node, receiver(&node)).await;
-            let mark = node.mark().await;
-            let units = invoice(&world, &user, 10).await;
-            node.send(units).await;
-            node.settle().await;
-            let process = world.process_with(CrashAfter(steps.into()));
-            let is_complete = ChainScan::new(&process)
-                .unwrap()
-                .run(ChainRead::First)
-                .await
-                .is_ok();
-            if loses_database {
-                world.restore().await;
-            }
-            scan(&world).await.unwrap();
-            assert_eq!(
-                payments(&world, user.id()).await,
-                [units],
-                "after {steps} steps"
-            );
-            let credited = world
-                .store()
-                .wallet_records(WalletCategory::Credited, None, 9)
-                .await;
-            assert_eq!(credited.unwrap().len(), 1, "after {steps} steps");
-            node.fork_at(mark).await;
-            if is_complete {
-                assert!(steps > 20);
-                break;
-            }
+    for steps in 0.. {
+        let mut world = World::start(priced()).await;
+        use_receiver(&mut world, &node, receiver(&node)).await;
+        let mark = node.mark().await;
+        let units = invoice(&world, &user, 10).await;
+        node.send(units).await;
+        node.settle().await;
+        let process = world.process_with(CrashAfter(steps.into()));
+        let is_complete = ChainScan::new(&process)
+            .unwrap()
+            .run(ChainRead::First)
+            .await
+            .is_ok();
+        if loses_database {
+            world.restore().await;
+        }
+        scan(&world).await.unwrap();
+        assert_eq!(
+            payments(&world, user.id()).await,
+            [units],
+            "after {steps} steps"
+        );
+        let credited = world
+            .store()
+            .wallet_records(WalletCategory::Credited, None, 9)
+            .await;
+        assert_eq!(credited.unwrap().len(), 1, "after {steps} steps");
+        node.fork_at(mark).await;
+        if is_complete {
+            assert!(steps > 20);
+            break;
         }
     }
 }
