@@ -37,7 +37,7 @@ pub(super) enum SupportCommand {
     },
     /// List the spaces in which members' versions wait for a version that the host lacks
     Stalled(ConfigArgs),
-    /// Write a subscription's spaces, ledger and reminder addresses to an archive
+    /// Write a customer's spaces and ledgers, and one key's reminder addresses, to an archive
     Export {
         /// The subscription's id, or an account's DID, payment id or reminder address that matches
         /// no other subscription
@@ -51,7 +51,7 @@ pub(super) enum SupportCommand {
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Erase a subscription for good, after a preview
+    /// Erase a customer, with all of its keys, for good after a preview
     Erase {
         /// The subscription's id, or an account's DID, payment id or reminder address that matches
         /// no other subscription
@@ -441,7 +441,7 @@ impl Render for ErasureView {
             .filter(|space| space.kept_because.is_none());
         let spaces = plural(deleted.count() as u64, "space");
         format!(
-            "The subscription is erased. The host is deleting {spaces}. Until that has finished, \
+            "The customer is erased. The host is deleting {spaces}. Until that has finished, \
              `holdfast doctor` has the line `deletions`."
         )
     }
