@@ -71,7 +71,7 @@ impl World {
             let old = self.devices[at].directory.mode(path);
             let modes = match path {
                 "vault/room" => [0o700, 0o700, 0o711, 0o744, 0o750, 0o770, 0o755],
-                _ => [0o600, 0o600, 0o640, 0o660, 0o664, 0o644],
+                _ => [0o600, 0o600, 0o640, 0o660, 0o604, 0o664, 0o644],
             };
             let new = *modes.choose(&mut self.random).unwrap();
             println!("device {at}: chmod {new:o} {path}");
