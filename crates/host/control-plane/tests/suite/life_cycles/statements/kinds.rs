@@ -1,5 +1,7 @@
 //! Renders each kind of statement on each page and mail. `--nocapture` prints them for reading.
 
+#![allow(clippy::print_stdout, reason = "the texts are there to be read")]
+
 use serde_json::Value;
 
 use super::super::customers::Recovered;

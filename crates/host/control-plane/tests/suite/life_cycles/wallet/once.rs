@@ -53,13 +53,13 @@ async fn one_transaction_pays_two_invoices_once_with_two_leaders() {
 #[tokio::test]
 #[ignore = "needs Anvil"]
 async fn a_crash_at_any_step_of_a_scan_credits_once() {
-    crash_at_each_step_of_a_scan(false).await;
+    Box::pin(crash_at_each_step_of_a_scan(false)).await;
 }
 
 #[tokio::test]
 #[ignore = "needs Anvil"]
 async fn a_crash_at_any_step_of_a_scan_credits_once_even_if_the_database_is_lost() {
-    crash_at_each_step_of_a_scan(true).await;
+    Box::pin(crash_at_each_step_of_a_scan(true)).await;
 }
 
 async fn crash_at_each_step_of_a_scan(loses_database: bool) {
