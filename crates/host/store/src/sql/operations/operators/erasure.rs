@@ -182,7 +182,7 @@ impl Store {
 async fn plan(tx: &mut Transaction<'_>, ids: &[SubscriptionId]) -> StoreResult<ErasurePlan> {
     // The keys with one carry space are one customer. A key that joins after a preview changes this
     // list, and so the plan's fingerprint.
-    let mut all = BTreeSet::from_iter(ids.iter().copied());
+    let mut all: BTreeSet<SubscriptionId> = ids.iter().copied().collect();
     for id in ids {
         let sql = "SELECT id FROM subscriptions
             WHERE carry_space = (SELECT carry_space FROM subscriptions WHERE id = $1)";
